@@ -12,12 +12,12 @@ use metrics_exporter_prometheus::PrometheusHandle;
 
 use claims::lease_stats::LeaseStats;
 
+use crate::admission::BodyMemory;
 use crate::auth::admin::Admins;
 use crate::auth::tenant::Tenants;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::config::terms::{self, TermsPage};
 use crate::config::{Policy, ProcessOptions};
-use crate::net::body::budget::BodyMemory;
 use crate::problem::{Code, Problem};
 use crate::service::audit::Imports;
 use crate::service::backend::Store;

@@ -14,7 +14,6 @@ mod driver;
 pub(crate) mod dry_run;
 pub(crate) mod embedded;
 mod exchange;
-mod execution_slots;
 pub(crate) mod grant_proof;
 mod headers;
 mod live_stream;
@@ -53,16 +52,15 @@ use http::request::Parts;
 use tokio::sync::Semaphore;
 
 use auth_upstream::ApiReplicas;
-use execution_slots::{EXECUTIONS_MAX, ExecutionSlots};
 use open_requests::OpenRequests;
 use upstream::Upstream;
 pub(crate) use upstream::Upstreams;
 
+use crate::admission::{BodyMemory, EXECUTIONS_MIN, ExecutionSlots, Rivals};
 use crate::auth::tenant::{AuthUpstream, Tenants};
 use crate::config::process::upstream::GatewayOptions;
 use crate::config::terms::TermsPage;
 use crate::config::{GatewaySettings, Policy, RouteMatch};
-use crate::net::body::budget::BodyMemory;
 use crate::net::listener::{Client, HeaderProbe};
 use crate::problem::{Audience, Problem};
 use crate::service::advice::Advisor;
@@ -106,6 +104,7 @@ struct Shared {
     policy: Arc<Policy>,
     tenants: Tenants,
     rates: RateLimits,
+    rivals: Rivals,
     settings: GatewaySettings,
     resources: Resources,
     terms: TermsPage,
@@ -125,7 +124,8 @@ impl<B> Gateway<B> {
     ) -> Self {
         let (options, unlimited) = (GatewayOptions::default(), Semaphore::MAX_PERMITS);
         let upstreams = Upstreams::new(&settings, &options, unlimited, 0, backend.boot_clock());
-        Self::with_upstreams(backend, policy, tenants, settings, memory, Arc::new(upstreams))
+        let slots = Arc::new(ExecutionSlots::new(EXECUTIONS_MIN));
+        Self::with_upstreams(backend, policy, tenants, settings, memory, slots, Arc::new(upstreams))
     }
 
     /// Like [`Self::with_store`], with `upstreams` in place of the one in `settings`.
@@ -135,11 +135,12 @@ impl<B> Gateway<B> {
         tenants: Tenants,
         settings: GatewaySettings,
         memory: BodyMemory,
+        executions: Arc<ExecutionSlots>,
         upstreams: Arc<Upstreams>,
     ) -> Self {
         let resources = Resources {
             upstreams,
-            executions: Arc::new(ExecutionSlots::new()),
+            executions,
             memory,
             open_requests: Arc::default(),
             shadow: Arc::default(),
@@ -187,6 +188,7 @@ impl<B> Gateway<B> {
         let terms = TermsPage::new(Some((&settings).into()));
         let shared = Shared {
             forecast: Forecast::new(&backend, &policy),
+            rivals: policy.rivals(),
             backend,
             policy,
             tenants,
@@ -232,8 +234,7 @@ impl<B> Gateway<B> {
     /// Waits up to `within` for in-flight executions and returns whether all finished. Call this
     /// after the listener stops. Abandoned executions are handled by lease expiry.
     pub async fn drain(&self, within: Duration) -> bool {
-        let all = self.shared.resources.executions.free.acquire_many(EXECUTIONS_MAX);
-        tokio::time::timeout(within, all).await.is_ok()
+        tokio::time::timeout(within, self.shared.resources.executions.drained()).await.is_ok()
     }
 }
 

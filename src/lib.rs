@@ -6,11 +6,12 @@
 //! for services that run the work themselves.
 //!
 //! Modules are layered, and each imports only from those before it: [`telemetry`], [`problem`],
-//! [`net`], `protocols`, [`config`], [`auth`], [`service`], then [`gateway`] and [`api`], `server`,
-//! [`cli`].
+//! `admission`, [`net`], `protocols`, [`config`], [`auth`], [`service`], then [`gateway`] and
+//! [`api`], `server`, [`cli`].
 
 #![forbid(unsafe_code)]
 
+mod admission;
 pub mod api;
 pub mod auth;
 pub mod cli;

@@ -3,7 +3,6 @@
 pub mod body;
 pub(crate) mod client;
 pub(crate) mod event_stream;
-pub(crate) mod fair_share;
 pub(crate) mod file_watch;
 pub(crate) mod form;
 pub(crate) mod http1_sender;
@@ -16,9 +15,9 @@ pub(crate) mod offload;
 pub(crate) mod otlp;
 pub(crate) mod outbound;
 pub(crate) mod raw_json;
+pub(crate) mod read_buffers;
 pub(crate) mod resolver;
 pub(crate) mod rpc;
-pub(crate) mod short_reads;
 pub mod shutdown;
 pub(crate) mod text_file;
 pub mod tls;

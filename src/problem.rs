@@ -48,6 +48,9 @@ const QUOTA_RETRY: Millis = Millis::from_secs(60);
 pub(crate) const AUTH_ENDPOINT: &str = "auth-endpoint";
 pub(crate) const NO_CREDENTIAL: &str = "no-credential";
 pub(crate) const OTHER_CREDENTIAL: &str = "other-credential";
+pub(crate) const EXECUTIONS: &str = "executions";
+pub(crate) const BODY_MEMORY: &str = "body-memory";
+pub(crate) const MEMORY_LIMIT: &str = "memory-limit";
 const JOURNAL_REQUIRED: &str = "journal-required";
 const FULL_LINK: &str = "full-link";
 const SLOW_DISK: &str = "slow-disk";
@@ -435,6 +438,9 @@ pub(crate) fn register_metrics() {
     }
     for (code, cause) in [
         (Code::ShardUnavailable, AUTH_ENDPOINT),
+        (Code::ShardUnavailable, EXECUTIONS),
+        (Code::ShardUnavailable, BODY_MEMORY),
+        (Code::ShardUnavailable, MEMORY_LIMIT),
         (Code::ShardUnavailable, FULL_LINK),
         (Code::ShardUnavailable, SLOW_DISK),
         (Code::RateLimited, AUTH_ENDPOINT),

@@ -63,6 +63,7 @@ mod record_search;
 mod records;
 mod replicas;
 mod resolve;
+mod resources;
 mod safe_to_stop;
 mod shard_sets;
 mod stats;
@@ -142,6 +143,7 @@ pub(crate) mod responses {
     pub(crate) use super::quarantine::{EndQuarantineResponse, OutlookView, QuarantineView};
     pub(crate) use super::records::{Item as AdminRecord, ReconcilerView};
     pub(crate) use super::resolve::ResolveResponse;
+    pub(crate) use super::resources::{HolderView, ResourceView};
     pub(crate) use super::safe_to_stop::SafeToStopResponse;
     pub(crate) use super::shard_sets::ShardSetView;
     pub(crate) use super::steer::SteerResponse;

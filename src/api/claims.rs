@@ -132,7 +132,8 @@ impl Call {
     ) -> Result<(Self, BufferedRequest), Problem> {
         let (head, body) = request.into_parts();
         let identity = caller(api, &head.headers, &head.extensions).await?;
-        let memory = api.memory.for_tenant(&identity.tenant);
+        let memory = api.memory.for_workers(&identity.tenant);
+        memory.check_headroom(0, 0)?;
         let body = buffer::read(body, BODY_MAX, memory.for_new_work()).await?;
         let (origin, is_retry) =
             (Some(Origin::of(&head.headers)), retry::is_retry(&head.extensions));
@@ -145,8 +146,8 @@ impl Call {
     async fn receive(api: &Api, request: Request) -> Result<(Self, BufferedRequest), Problem> {
         let (head, body) = request.into_parts();
         let identity = caller(api, &head.headers, &head.extensions).await?;
-        let memory = api.memory.for_tenant(&identity.tenant);
-        let body = buffer::read(body, BODY_MAX, memory.for_in_flight_work()).await?;
+        let memory = api.memory.for_workers(&identity.tenant);
+        let body = buffer::read_outcome(body, BODY_MAX, &memory).await?;
         let (recipient, deadline) = (Recipient::default(), Instant::now() + SUBMIT_TIMEOUT);
         let (origin, is_retry) = (None, retry::is_retry(&head.extensions));
         let buffered = BufferedRequest::new(head, body.clone());

@@ -46,6 +46,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/overview.js",
     "pages/queue.js",
     "pages/record.js",
+    "pages/resources.js",
     "pages/search.js",
     "record-state.js",
     "repairs.js",

@@ -13,10 +13,13 @@ use metrics_exporter_prometheus::formatting::{
 };
 
 use super::Api;
+use crate::admission::usage::{self, Holding};
 use crate::net::tls::expiry;
 use crate::service::request_log;
 use crate::telemetry::metrics::cached;
-use crate::telemetry::metrics::process::CERTIFICATE_EXPIRY;
+use crate::telemetry::metrics::process::{
+    CERTIFICATE_EXPIRY, HELD_BY_ROUTE, HELD_BY_TENANT, RESOURCE_LIMIT, RESOURCE_USED,
+};
 
 pub use crate::telemetry::metrics::api::*;
 
@@ -51,18 +54,49 @@ pub(super) async fn render(State(api): State<Arc<Api>>) -> Response {
 /// All metrics as text.
 pub(super) fn rendered(metrics: &PrometheusHandle) -> Response {
     const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
-    ([(CONTENT_TYPE, TEXT)], metrics.render() + &certificate_expiry()).into_response()
+    ([(CONTENT_TYPE, TEXT)], metrics.render() + &certificate_expiry() + &resources())
+        .into_response()
 }
 
 /// Bypasses the recorder, which cannot drop the series of a file that is no longer used.
 fn certificate_expiry() -> String {
-    let (name, mut text) = (CERTIFICATE_EXPIRY, String::new());
-    let help = "When the first of the certificates in use from a file expires";
-    write_help_line(&mut text, name, None, None, help);
-    write_type_line(&mut text, name, None, None, "gauge");
+    let name = CERTIFICATE_EXPIRY;
+    let mut text =
+        gauge_head(name, "When the first of the certificates in use from a file expires");
     for (file, expires) in expiry::of_files_in_use() {
         let file = sanitize_label_value(&file.to_string_lossy());
         text += &format!("{name}{{file=\"{file}\"}} {}\n", expires.as_secs());
     }
+    text
+}
+
+/// Also bypasses the recorder, so that only the present holders have a series.
+fn resources() -> String {
+    let mut used = gauge_head(RESOURCE_USED, "How much of a resource is in use");
+    let mut limit = gauge_head(RESOURCE_LIMIT, "How much of a resource the process has");
+    let mut routes = gauge_head(HELD_BY_ROUTE, "The routes that hold most of a resource");
+    let mut tenants = gauge_head(HELD_BY_TENANT, "The tenants that hold most of a resource");
+
+    let label = |name, value: &str| format!("{name}=\"{}\"", sanitize_label_value(value));
+    for usage in usage::current() {
+        let resource = label("resource", usage.resource);
+        used += &format!("{RESOURCE_USED}{{{resource}}} {}\n", usage.used);
+        limit += &format!("{RESOURCE_LIMIT}{{{resource}}} {}\n", usage.limit);
+
+        for Holding { tenant, operation, amount } in usage.holdings {
+            let labels = format!("{resource},{}", label("tenant", &tenant));
+            match operation.map(|operation| label("operation", &operation)) {
+                Some(route) => routes += &format!("{HELD_BY_ROUTE}{{{labels},{route}}} {amount}\n"),
+                None => tenants += &format!("{HELD_BY_TENANT}{{{labels}}} {amount}\n"),
+            }
+        }
+    }
+    [used, limit, routes, tenants].concat()
+}
+
+fn gauge_head(name: &str, help: &str) -> String {
+    let mut text = String::new();
+    write_help_line(&mut text, name, None, None, help);
+    write_type_line(&mut text, name, None, None, "gauge");
     text
 }

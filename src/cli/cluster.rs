@@ -9,6 +9,7 @@ mod location;
 mod network;
 mod quarantine;
 mod reshard;
+mod resources;
 mod restore;
 mod safe_to_stop;
 mod start_empty;

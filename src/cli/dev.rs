@@ -32,10 +32,10 @@ use super::listen::parse_socket_addr;
 use super::{CliError, InitialPolicy, LogArgs, bind, folder, read_policy};
 use crate::config::process::edge::EdgeSettings;
 use crate::config::{FINISH_WITHIN, GatewaySettings, Policy, ProcessOptions, parse_upstream};
-use crate::net::body::budget::BodyMemory;
 use crate::net::shutdown::{self, Stop};
 use crate::net::tls::ClientTls;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, run_until_stopped};
+use crate::server::memory::MemoryPlan;
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
     HostedGateway, HostedNode, NodePlan, ProcessContext, http_runtime, start_nodes, stop_nodes,
@@ -131,13 +131,14 @@ fn context(
     folder: PathBuf,
     metrics: PrometheusHandle,
     edge: Stop,
+    memory: MemoryPlan,
     limits: ConnectionLimits,
 ) -> ProcessContext {
     ProcessContext {
         folder,
         metrics,
         edge,
-        memory: BodyMemory::new(BodyMemory::DEFAULT),
+        memory,
         limits,
         options: options().into(),
         encryption: Default::default(),
@@ -152,8 +153,6 @@ async fn serve(
     ports: Ports,
     policy: &Policy,
 ) -> Result<(), CliError> {
-    let limits =
-        ConnectionLimits::for_process(Workload::Dev { nodes: ports.nodes.len() }, usize::MAX)?;
     let (edge, stop) = shutdown::channel();
     let Ports { gateway, nodes } = ports;
     let sample = match args.upstream {
@@ -163,22 +162,23 @@ async fn serve(
     let upstream = args.upstream.or_else(|| sample.as_ref().and_then(sample_uri));
     let upstream = upstream.expect("there is an upstream, or the sample API stands in for it");
     let listen = gateway.local_addr().map_err(failed_to("read the gateway's address"))?;
-    let EdgeSettings { gateway: settings, body_memory, mut options } =
+    let EdgeSettings { gateway: settings, mut options } =
         settings::apply(&args.set, gateway_settings(listen, &upstream)?, options())?;
+    let memory = MemoryPlan::apply(Some(&settings), &options);
+    let limits = ConnectionLimits::for_process(Workload::Dev { nodes: nodes.len() }, &memory)?;
 
     let folder = args.policy.as_deref().map(folder).unwrap_or_default();
     let apis: Vec<SocketAddr> =
         nodes.iter().filter_map(|ports| ports.api.local_addr().ok()).collect();
     super::data_dir::refuse_unexpanded(&args.data_dir)?;
     let plans = plans(&args.data_dir, nodes, &first)?;
-    let mut shared = context(folder.clone(), telemetry::metrics()?, stop.clone(), limits);
+    let mut shared = context(folder.clone(), telemetry::metrics()?, stop.clone(), memory, limits);
     shared.encryption = encryption(&args.data_dir, policy.stores_requests())?;
 
     // As under `serve`, a policy without admins still lets its author use the console.
     let token = policy.admins.is_empty().then(|| admin_token(&args.data_dir)).transpose()?;
     options.local_admin = token.as_ref().map(|(_, digest)| *digest);
     shared.options = options.into();
-    shared.memory = BodyMemory::new(body_memory);
     let nodes = start_nodes(plans, &shared)?;
     // From here on, signals trigger a graceful shutdown instead of an immediate exit.
     let mut signals = handle_signals(&stop, settings.finish_within)?;

@@ -48,7 +48,7 @@ pub(super) fn run(args: GatewayArgs) -> Result<(), CliError> {
     let api = BoundPort { listener: api, tls: process.api.tls.clone() };
     let gateway = bind_table(&options, "gateway", settings.listen)?;
     let traces = args.log.install(LogFormat::Json, Level::INFO)?;
-    let memory = MemoryPlan::apply(&process, &options);
+    let memory = MemoryPlan::apply(process.gateway.as_ref(), &options);
     let config = RemoteConfig {
         cluster: process.cluster.name,
         peers: process.cluster.peers,
@@ -83,7 +83,7 @@ async fn serve(
     let gateway_addr = gateway.local_addr().ok().map(display);
     let region = settings.region.clone();
     let metrics = telemetry::metrics()?;
-    let limits = ConnectionLimits::for_process(Workload::Gateway, memory.connections)?;
+    let limits = ConnectionLimits::for_process(Workload::Gateway, &memory)?;
     let encryption = Encryption::start(options.encryption.as_ref()).map_err(CliError::Message)?;
     let (edge, stop) = shutdown::channel();
     let signals = handle_signals(&stop, settings.finish_within)?;
@@ -94,7 +94,7 @@ async fn serve(
         folder,
         metrics,
         edge: stop,
-        memory: memory.bodies,
+        memory,
         limits,
         options,
         encryption,

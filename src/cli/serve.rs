@@ -134,7 +134,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
 
 fn run_node(setup: Setup, idles_when_removed: bool) -> Result<(), CliError> {
     let Setup { process, options, first, folder, peers, api, gateway, deployment } = setup;
-    let memory = MemoryPlan::apply(&process, &options);
+    let memory = MemoryPlan::apply(process.gateway.as_ref(), &options);
     let node = process.node.expect("the peers' listener belongs to a node");
     let idle = api.local_addr().ok().filter(|_| idles_when_removed);
     let api = BoundPort { listener: api, tls: process.api.tls.clone() };
@@ -204,14 +204,14 @@ async fn serve(
     let metrics = telemetry::metrics()?;
     let engine_threads = options.resources.engine_threads().get();
     let workload = Workload::Node { gateway: gateway.is_some(), engine_threads };
-    let limits = ConnectionLimits::for_process(workload, memory.connections)?;
+    let limits = ConnectionLimits::for_process(workload, &memory)?;
     let encryption = Encryption::start(options.encryption.as_ref()).map_err(CliError::Message)?;
     let (edge, stop) = shutdown::channel();
     let shared = ProcessContext {
         folder,
         metrics,
         edge: stop.clone(),
-        memory: memory.bodies,
+        memory,
         limits,
         options,
         encryption,

@@ -34,7 +34,7 @@ use super::syntax::file::document;
 use super::syntax::limits::{NODE_IDS, invalid_region, invalid_zone, read_file};
 use super::syntax::section::{Located, Section};
 use super::{ApiSettings, ClusterSettings, GatewaySettings, NodeSettings, Process, ProcessOptions};
-use crate::net::body::budget::BodyMemory;
+use crate::admission::BodyMemory;
 use crate::net::text_file;
 use crate::net::tls::ServerFiles;
 
@@ -150,13 +150,8 @@ fn read(
     };
     let gateway = section.table("gateway").map(|table| gateway_settings(&table, region, options));
     let largest = gateway.iter().flatten().map(|gateway| gateway.settings.max_request_body).max();
-    let memory = match section.table("memory") {
-        Some(table) => {
-            resources.has_body_memory = table.has("bodies");
-            body_memory(&table, largest)
-        }
-        None => (!section.has("memory")).then_some(BodyMemory::DEFAULT),
-    };
+    resources.read_memory(section, largest);
+    let body_memory = resources.body_memory.unwrap_or(BodyMemory::DEFAULT);
     section.finish();
     let listeners = [
         node.as_ref().and_then(|node| node.as_ref()).map(|node| &node.listen),
@@ -176,7 +171,7 @@ fn read(
         api: ApiSettings { listen: listen_addr(&listen.value), tls },
         gateway: gateway.map(|gateway| gateway.settings),
         peer_tls: peer_tls?,
-        body_memory: memory?,
+        body_memory,
     })
 }
 
@@ -370,21 +365,6 @@ fn api_settings(section: &Section<'_>) -> Option<ApiSection> {
 /// The smallest `memory.bodies` for a gateway whose request body limit is `largest`.
 pub(crate) fn least_body_memory(largest: Option<ByteSize>) -> ByteSize {
     BODY_MEMORY_MIN.max(ByteSize::b(BODIES_MIN * largest.unwrap_or_default().as_u64()))
-}
-
-/// Reads `[memory]`. `largest` is the gateway's request body limit.
-fn body_memory(section: &Section<'_>, largest: Option<ByteSize>) -> Option<ByteSize> {
-    let bodies = section.size("bodies", BODY_MEMORY_MAX);
-    let bodies = section.effective("bodies", bodies, BodyMemory::DEFAULT);
-    section.finish();
-    let bodies = bodies?.value;
-    let least = least_body_memory(largest);
-    if bodies < least {
-        let message = format!("must be at least {least} to hold several maximum-size bodies");
-        section.wrong_value("bodies", &message);
-        return None;
-    }
-    Some(bodies)
 }
 
 fn default_api(section: &Section<'_>) -> ApiSection {

@@ -1,4 +1,4 @@
-//! Admits a request: identifies its caller, and applies the tenant's limits.
+//! Admits a request: identifies its caller, and reserves its [resources](crate::admission).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,10 @@ use http::{HeaderMap, StatusCode};
 use tokio::time::timeout;
 
 use super::Gateway;
-use super::execution_slots::Refusal;
-use super::metrics::InFlight;
 use super::upstream::{Protection, Source, Upstream};
+use crate::admission::{BodyMemory, Holder, InFlight, Refusal, Reservation};
 use crate::auth::tenant::{Identity, Use};
 use crate::config::{OperationSettings, Route, RouteMatch};
-use crate::net::body::budget::{BodyMemory, Reservation};
 use crate::net::body::buffer;
 use crate::net::listener::{Client, validate};
 use crate::problem::Problem;
@@ -76,33 +74,41 @@ impl Gateway {
             return Ok(());
         }
         validate::single_authorization(&head.headers)?;
-        self.verified_tenant(head).await.map_or(Ok(()), |tenant| self.shared.rates.admit(&tenant))
+        let caller = self.verified_caller(head).await;
+        caller.map_or(Ok(()), |caller| self.shared.rates.admit(&caller.tenant))
     }
 
-    /// The tenant of a request that may be unprotected, if the gateway can verify it by itself.
-    pub(super) async fn verified_tenant(&self, head: &Parts) -> Option<Arc<str>> {
+    /// The caller of a request that may be unprotected, if the gateway can verify it by itself.
+    pub(super) async fn verified_caller(&self, head: &Parts) -> Option<Identity> {
         let (names, now) = (Client::names_in(&head.extensions), self.shared.backend.wall());
         let identity = self.shared.tenants.authenticate(&head.headers, names, Use::Gateway, now);
-        Some(timeout(IDENTIFY_TIMEOUT, identity).await.ok()?.ok()?.tenant)
+        timeout(IDENTIFY_TIMEOUT, identity).await.ok()?.ok()
+    }
+
+    /// To whom a request's resources are charged.
+    pub(super) fn holder(&self, caller: &Identity, matched: &RouteMatch<'_>) -> Arc<Holder> {
+        let operation = matched.settings;
+        let Identity { tenant, credential } = caller;
+        Holder::new(tenant, credential, &operation.name, operation.money, self.shared.rivals)
     }
 
     /// Buffers the body, takes an execution slot and reserves memory for the response, which must
     /// be stored once the request executes. A rejected request holds none of them while it waits.
     pub(super) async fn reserve(
         &self,
-        tenant: &Arc<str>,
+        holder: &Arc<Holder>,
         memory: &BodyMemory,
         body: Body,
         operation: &OperationSettings,
     ) -> Result<(Bytes, InFlight, Reservation), Problem> {
         let executions = &self.shared.resources.executions;
         let reserve = async {
-            executions.shed(tenant)?;
+            executions.shed(holder)?;
             memory.check_headroom(executions.in_flight(), 0).map_err(unbuffered)?;
             let limit = self.shared.settings.max_request_body.as_u64();
             let body =
                 buffer::read(body, limit, memory.for_new_work()).await.map_err(unbuffered)?;
-            let slot = executions.acquire(tenant).await?;
+            let slot = executions.acquire(holder).await?;
             // A whole burst can pass the first check before any of it takes memory.
             memory.check_headroom(executions.in_flight(), body.len()).map_err(unbuffered)?;
             let mut response = memory.for_new_work();

@@ -23,6 +23,7 @@ use protocol::internal::execution::{
 };
 use protocol::internal::steps::Report;
 use protocol::internal::{Outcome, RequestDigest};
+use protocol::policy::Effect;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -34,14 +35,13 @@ use super::exchange::{
 };
 use super::headers::Attempt;
 use super::live_stream::StreamWriter;
-use super::metrics::InFlight;
 use super::refresh::Refresh;
 use super::response::{self, ResponseOptions};
 use super::store_policy::StorePolicy;
 use super::upstream::{Connection, Upstream};
 use super::waiting::{self, Reply};
+use crate::admission::{InFlight, Reservation, Turn};
 use crate::config::ResponseTiming;
-use crate::net::body::budget::Reservation;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
@@ -110,6 +110,8 @@ struct Driver {
     attempt: Option<Attempt>,
     /// The upstream response, until it is passed to the client.
     upstream_reply: Option<Box<UpstreamResponse>>,
+    /// Counts that response's copies until it is stored, which may be after the client has it.
+    turn: Option<Arc<Turn>>,
     /// Resolves if the replica of an attempt with a journal stops responding.
     frozen: Option<BoxFuture<()>>,
     /// Shared with any task that finishes the response.
@@ -152,6 +154,7 @@ impl Job {
             exchange: Exchange::Idle,
             attempt: None,
             upstream_reply: None,
+            turn: None,
             frozen: None,
             in_flight: Arc::new(in_flight),
         });
@@ -507,7 +510,9 @@ impl Driver {
             }
             ExchangeEvent::Unsent { pooled } => UpstreamEvent::Unsent { pooled },
             ExchangeEvent::Broken => UpstreamEvent::Broken,
-            ExchangeEvent::Answered(upstream_reply) => {
+            ExchangeEvent::Answered(mut upstream_reply) => {
+                let turn = upstream_reply.head.extensions.remove();
+                self.turn = turn.filter(|_| upstream_reply.effect == Effect::Store);
                 let input = self.read_response(&upstream_reply);
                 self.upstream_reply = Some(upstream_reply);
                 return input;

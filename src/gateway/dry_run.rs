@@ -6,9 +6,9 @@ use protocol::Timestamp;
 
 pub(crate) use super::decision::Reason;
 use super::decision::{Buffered, Decision, EntryPoint, Facts, Pass, Routed, decide};
+use crate::admission::{BodyMemory, Reservation};
 use crate::auth::tenant::{Identity, Tenants};
 use crate::config::{Policy, RouteMatch};
-use crate::net::body::budget::{BodyMemory, Reservation};
 use crate::net::body::decompress::Content;
 use crate::problem::Problem;
 use crate::service::claim_input::HttpRequest;

@@ -1,26 +1,24 @@
 //! Sends a protected request upstream and receives its response.
 
+mod buffer;
 mod call_stream;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::body::Body;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, Uri, response};
-use http_body_util::BodyExt;
 use protocol::policy::Effect;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tracing::Instrument;
 
+use self::buffer::{BodyDeadline, BufferOutcome, buffer};
 use super::headers::{self, Attempt, ForwardedKey, ProtectionHeaders};
-use super::live_stream::StreamWriter;
 use super::metrics;
 use super::store_policy::StorePolicy;
 use super::streaming_body::StreamingBody;
 use super::upstream::{Connection, Prefixed, Reply, SendError, Upstream};
-use crate::net::body::budget::{BodyMemory, Reservation};
-use crate::net::body::intake::{Turn, UNPACED_BYTES};
 use crate::net::rpc::{RpcProtocol, trailer_frame};
 use crate::net::tls::is_certificate_rejection;
 use crate::protocols::grpc;
@@ -29,13 +27,6 @@ use crate::telemetry::trace;
 /// Buffer limit for a response that is not stored. It must be complete before the key is released,
 /// and must not reach the client before then.
 pub(super) const UNSTORED_BYTES_MAX: u64 = 1 << 20;
-
-/// Minimum wait for a body whose head arrives just before the deadline. A small body follows its
-/// head immediately.
-const BUFFER_WAIT_MIN: Duration = Duration::from_millis(250);
-
-/// A response stops waiting for its turn while there is still this long to read it.
-const TURN_MARGIN: Duration = Duration::from_secs(2);
 
 /// A protected request to send upstream, without the per-attempt headers.
 #[derive(Clone, Debug)]
@@ -86,7 +77,7 @@ pub(crate) enum ExchangeEvent {
 
 /// An upstream response.
 pub(crate) struct UpstreamResponse {
-    /// The unmodified status and headers.
+    /// The unmodified status and headers. An extension holds the body's turn, if it has one.
     pub(crate) head: response::Parts,
     /// The response's effect on the key under the operation's policy.
     pub(crate) effect: Effect,
@@ -279,28 +270,22 @@ async fn receive(
     let has_body = !is_bare_status && !http_body::Body::is_end_stream(&body);
     let is_live = stored && store_policy.may_stream(&head) && has_body;
     let stream = store_policy.stream.as_ref().filter(|_| is_live).inspect(|it| it.start(&head));
-    let body_deadline = stored.then(|| {
-        let now = Instant::now();
-        let ends = ends.max(now + BUFFER_WAIT_MIN);
-        BodyDeadline {
-            waiting,
-            memory: &store_policy.memory,
-            until: if stream.is_some() { ends } else { ends.min(now + store_policy.buffer_wait) },
-            ends,
-            is_over: false,
-        }
-    });
-    let reservation = ExtraMemory {
-        reserved: store_policy.max_snapshot,
-        reservation: store_policy.memory.for_new_work(),
-    };
-    let buffered = buffer(&mut body, limit, reservation, body_deadline, stream).await;
+    let wait = stream.is_none().then_some(store_policy.buffer_wait);
+    let body_deadline = stored.then(|| BodyDeadline::new(waiting, wait, ends));
+    let buffered = buffer(&mut body, limit, store_policy, ends, body_deadline, stream).await;
     if let Some(stream) = stream {
         stream.close();
     }
+
+    let flowing = |bytes, has_rest: bool, body: Reply| {
+        let rest = has_rest.then(|| body.released_at_end());
+        UpstreamBody::Flowing(Box::new(StreamingBody::new(bytes, rest, store_policy.max_execution)))
+    };
     let (effect, body) = match buffered {
-        Ok(BufferOutcome::Whole(bytes)) => {
-            store_policy.memory.note_response(bytes.len());
+        Ok(BufferOutcome::Whole(bytes, turn)) => {
+            if let Some(turn) = turn {
+                head.extensions.insert(Arc::new(turn));
+            }
             let effect = store_policy.confirmed_effect(&head, &bytes, attempt_no, body).await;
             (effect, UpstreamBody::Whole(bytes))
         }
@@ -308,9 +293,11 @@ async fn receive(
             // A call that has run out of time is judged by what has arrived.
             let is_late = store_policy.shape().finishes_in_body() && Instant::now() >= ends;
             let effect = store_policy.effect(&head, is_late.then_some(&bytes[..]), attempt_no);
-            let rest = has_rest.then(|| body.released_at_end());
-            let body = StreamingBody::new(bytes, rest, store_policy.max_execution);
-            (effect, UpstreamBody::Flowing(Box::new(body)))
+            (effect, flowing(bytes, has_rest, body))
+        }
+        Ok(BufferOutcome::Unaffordable(bytes, has_rest)) => {
+            metrics::unstored_body();
+            (store_policy.effect_unread(&head, attempt_no), flowing(bytes, has_rest, body))
         }
         Err(error) => return lost_body(&error),
     };
@@ -330,106 +317,4 @@ async fn begin_frames(head: &mut response::Parts, body: &mut Reply) -> Result<bo
 fn lost_body(error: &axum::Error) -> ExchangeEvent {
     tracing::warn!(%error, "upstream connection lost during the response body");
     ExchangeEvent::Broken
-}
-
-enum BufferOutcome {
-    Whole(Bytes),
-    /// The buffered prefix, and whether the remainder can still be read.
-    More(Bytes, bool),
-}
-
-/// The deadline for buffering a storable body. After it, only the head is stored.
-struct BodyDeadline<'a> {
-    waiting: &'a ClientPresence,
-    memory: &'a BodyMemory,
-    until: Instant,
-    /// The extended deadline if the client has gone and streaming has no benefit. It must precede
-    /// the execution timeout, or the outcome would become unknown.
-    ends: Instant,
-    is_over: bool,
-}
-
-impl<'a> BodyDeadline<'a> {
-    /// Waits until there is memory to store `bytes`. That time does not count against the API.
-    async fn take_turn(&mut self, bytes: u64) -> Option<Turn<'a>> {
-        let began = Instant::now();
-        let turn = timeout_at(self.ends.checked_sub(TURN_MARGIN)?, self.memory.turn(bytes)).await;
-        self.until = self.ends.min(self.until + began.elapsed());
-        turn.ok().flatten()
-    }
-
-    /// Called on expiry. Returns whether the deadline is extended, which happens at most once.
-    fn goes_on(&mut self) -> bool {
-        let goes_on = self.until < self.ends && self.waiting.is_over();
-        (self.is_over, self.until) = (true, self.ends);
-        goes_on
-    }
-}
-
-/// Memory for the part of a response that exceeds its initial reservation.
-struct ExtraMemory {
-    reserved: u64,
-    reservation: Reservation,
-}
-
-impl ExtraMemory {
-    /// Tries to reserve memory for a body that grew from `before` to `now` bytes.
-    fn has_capacity(&mut self, before: u64, now: u64) -> bool {
-        let beyond = |length: u64| length.saturating_sub(self.reserved) as usize;
-        let more = beyond(now) - beyond(before);
-        self.reservation.grow(more).is_ok()
-    }
-}
-
-/// Buffers a body until it ends, exceeds `limit` or the memory budget, or reaches its deadline.
-async fn buffer(
-    body: &mut Reply,
-    limit: u64,
-    mut beyond: ExtraMemory,
-    mut body_deadline: Option<BodyDeadline<'_>>,
-    stream: Option<&StreamWriter>,
-) -> Result<BufferOutcome, axum::Error> {
-    let mut bytes = BytesMut::new();
-    let size = http_body::Body::size_hint(body);
-    if size.lower() > limit {
-        return Ok(BufferOutcome::More(bytes.freeze(), true));
-    }
-
-    let mut turn = None::<Turn<'_>>;
-    loop {
-        let frame = match &mut body_deadline {
-            None => body.frame().await,
-            Some(body_deadline) => match timeout_at(body_deadline.until, body.frame()).await {
-                Ok(Some(Err(_))) if body_deadline.is_over => {
-                    return Ok(BufferOutcome::More(bytes.freeze(), false));
-                }
-                Ok(frame) => frame,
-                Err(_) if body_deadline.goes_on() => continue,
-                Err(_) => return Ok(BufferOutcome::More(bytes.freeze(), true)),
-            },
-        };
-        let Some(frame) = frame else {
-            if let Some(turn) = turn {
-                turn.finish(bytes.len() as u64);
-            }
-            return Ok(BufferOutcome::Whole(beyond.reservation.hold(bytes.freeze())));
-        };
-        let before = bytes.len() as u64;
-        if let Ok(data) = frame?.into_data() {
-            bytes.extend_from_slice(&data);
-            if let Some(stream) = stream {
-                stream.write(&data);
-            }
-        }
-        let length = bytes.len() as u64;
-        if length > limit || !beyond.has_capacity(before, length) {
-            return Ok(BufferOutcome::More(bytes.freeze(), true));
-        }
-
-        if (before..length).contains(&UNPACED_BYTES)
-            && let Some(body_deadline) = &mut body_deadline
-        {
-            turn = Box::pin(body_deadline.take_turn(size.exact().unwrap_or(limit))).await;
-        }
-    }
 }

@@ -22,7 +22,7 @@ use super::driver::Job;
 use super::exchange::{UpstreamBody, UpstreamResponse};
 use super::response::{self, ResponseOptions};
 use super::waiting::Reply;
-use crate::net::body::budget::{MemoryFull, Reservation};
+use crate::admission::{MemoryFull, Reservation};
 
 /// Tells nginx whether to buffer a response.
 const PROXY_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");

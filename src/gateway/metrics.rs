@@ -1,17 +1,14 @@
 //! Gateway metrics. Executions and replays are separate series, so that replays do not inflate
 //! upstream load. Rejections are counted by code with all other problems.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
-use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
-use tokio::sync::OwnedSemaphorePermit;
+use metrics::{Counter, Histogram, counter, gauge, histogram};
 
-use crate::net::fair_share::Share;
+use crate::telemetry::log_limit::LogLimit;
 use crate::telemetry::metrics::cached;
 pub use crate::telemetry::metrics::gateway::*;
+use crate::telemetry::metrics::process::UNSTORED_BODIES;
 
 pub(crate) fn executed() {
     cached!(Counter, counter!(EXECUTED)).increment(1);
@@ -27,6 +24,16 @@ pub(crate) fn replayed() {
 
 pub(crate) fn released() {
     counter!(RELEASED).increment(1);
+}
+
+/// Reports a response whose body there was no memory to store.
+pub(crate) fn unstored_body() {
+    static LOGGED: LogLimit = LogLimit::new();
+
+    counter!(UNSTORED_BODIES).increment(1);
+    if LOGGED.allows() {
+        tracing::warn!("no memory to store the body of a response; raise the memory limit");
+    }
 }
 
 /// Counts how the wait of a duplicate ended.
@@ -64,44 +71,5 @@ pub(crate) fn claimed(took: Duration, responded: bool) {
     match responded {
         true => cached!(Histogram, histogram!(CLAIM_SECONDS, "answered" => "yes")).record(took),
         false => histogram!(CLAIM_SECONDS, "answered" => "no").record(took),
-    }
-}
-
-/// Holds an execution permit and counts it in the in-flight gauge.
-pub(crate) struct InFlight {
-    _permit: OwnedSemaphorePermit,
-    share: Option<Share>,
-    /// The gateway's count of executions that only settle an abandoned claim.
-    settling: Arc<AtomicUsize>,
-    is_settling: AtomicBool,
-}
-
-impl InFlight {
-    pub(crate) fn new(permit: OwnedSemaphorePermit, settling: Arc<AtomicUsize>) -> Self {
-        cached!(Gauge, gauge!(IN_FLIGHT)).increment(1);
-        Self { _permit: permit, share: None, settling, is_settling: AtomicBool::new(false) }
-    }
-
-    /// Also holds the tenant's share of the permits.
-    pub(crate) fn charged_to(mut self, share: Share) -> Self {
-        self.share = Some(share);
-        self
-    }
-
-    /// Sets whether the execution only settles an abandoned claim.
-    pub(crate) fn set_settling(&self, is_settling: bool) {
-        let was_settling = self.is_settling.swap(is_settling, Relaxed);
-        if is_settling && !was_settling {
-            self.settling.fetch_add(1, Relaxed);
-        } else if was_settling && !is_settling {
-            self.settling.fetch_sub(1, Relaxed);
-        }
-    }
-}
-
-impl Drop for InFlight {
-    fn drop(&mut self) {
-        self.set_settling(false);
-        cached!(Gauge, gauge!(IN_FLIGHT)).decrement(1);
     }
 }

@@ -7,7 +7,7 @@
 //! | 3. Match the route: protect, observe or pass through | `decision`, `shadow`, `passthrough` |
 //! | 4. Authenticate and rate limit | `admission`, `auth::tenant`, `service::rate_limit` |
 //! | 5. Parse the idempotency key | `decision`, `service::naming` |
-//! | 6. Buffer the body; reserve capacity for the response | `admission`, `net::body` |
+//! | 6. Buffer the body; reserve capacity for the response | `admission`, `crate::admission` |
 //! | 7. Find the record, fingerprint, build the claim | `prepare`, `service::{naming, claim}` |
 //! | 8. Claim the key; a replay or a conflict skips to 11 | `driver`, `waiting` |
 //! | 9. Call the upstream | `exchange`, `headers`, `upstream` |
@@ -37,14 +37,13 @@ use super::decision::{Decision, EntryPoint, Facts, Pass, Reason, Routed, decide}
 use super::driver::{Job, Watch};
 use super::exchange::{ClientPresence, UpstreamRequest};
 use super::headers::{self, Caller};
-use super::metrics::InFlight;
 use super::prepare::Prepared;
 use super::response::ResponseOptions;
 use super::waiting::{Duplicate, Reply};
 use super::{Gateway, cors, grant_proof, live_stream, loops, passthrough, prefix, request, shadow};
+use crate::admission::{BodyMemory, Holder, InFlight};
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, OperationSettings, RouteMatch};
-use crate::net::body::budget::BodyMemory;
 use crate::net::listener::Client;
 use crate::problem::{Code, Problem};
 use crate::protocols::{Message, Recipient, grpc};
@@ -277,8 +276,9 @@ impl Gateway {
         let (Context { matched, client, message, .. }, operation) = (route, route.matched.settings);
         let origin = Origin::of(&head.headers);
         request_log::note_request_id(&origin.request_id.0);
-        let memory = self.shared.resources.memory.for_tenant(&identity.tenant);
-        let reserve = |body| self.reserve(&identity.tenant, &memory, body, operation);
+        let holder = self.holder(&identity, matched);
+        let memory = self.shared.resources.memory.for_holder(holder.clone());
+        let reserve = |body| self.reserve(&holder, &memory, body, operation);
         let (body, slot, reservation) = grpc::buffer_unless_open(&head, body, reserve).await?;
         let located = match self.locate(&head, &body, route, &identity, &memory).await {
             Ok(located) => located,
@@ -329,6 +329,7 @@ impl Gateway {
         memory: BodyMemory,
     ) -> Job {
         let operation = matched.settings;
+        let claimant = memory.holder().map(Holder::claimant);
         let store_policy = self
             .store_policy(matched, identity, input.shape().await, memory)
             .with_latency(self.shared.latencies.of(&operation.name));
@@ -358,7 +359,7 @@ impl Gateway {
             terms: response_options(operation, &self.shared.traffic),
             waiting: ClientPresence::default(),
             reservation: None,
-            claimant: None,
+            claimant,
         }
     }
 

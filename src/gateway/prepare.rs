@@ -13,9 +13,9 @@ use protocol::execution::CLAIM_TIMEOUT;
 use super::Gateway;
 use super::decision::{BodyFacts, Buffered};
 use super::store_policy::StorePolicy;
+use crate::admission::{BodyMemory, Holder};
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, RouteMatch};
-use crate::net::body::budget::BodyMemory;
 use crate::net::body::buffer;
 use crate::net::body::decompress::Content;
 use crate::net::body::peek::{self, JsonEnd};
@@ -58,7 +58,7 @@ impl Gateway {
         route: &RouteMatch<'_>,
         extent: Extent,
     ) -> Result<BodyFacts, Problem> {
-        let memory = self.memory_before_admission(head).await;
+        let memory = self.memory_before_admission(head, route).await;
         let (limit, mut bytes) = (self.shared.settings.max_request_body.as_u64(), None);
         if extent == Extent::FirstPart && body.size_hint().upper().is_none_or(|it| it > limit) {
             (bytes, *body) =
@@ -86,11 +86,11 @@ impl Gateway {
     }
 
     /// The budget for the body of a request that may turn out to be unprotected.
-    async fn memory_before_admission(&self, head: &Parts) -> BodyMemory {
-        match self.verified_tenant(head).await {
-            Some(tenant) => self.shared.resources.memory.for_tenant(&tenant),
-            None => self.shared.resources.memory.for_unidentified(),
-        }
+    async fn memory_before_admission(&self, head: &Parts, route: &RouteMatch<'_>) -> BodyMemory {
+        self.shared.resources.memory.for_holder(match self.verified_caller(head).await {
+            Some(caller) => self.holder(&caller, route),
+            None => Holder::unidentified(&route.settings.name, route.settings.money),
+        })
     }
 
     /// Builds the claim for the record that decides a request.
@@ -152,7 +152,7 @@ impl Gateway {
         let Some(input) = input.filter(|_| body.size_hint().lower() <= limit) else {
             return Ok((false, body));
         };
-        let memory = self.memory_before_admission(head).await;
+        let memory = self.memory_before_admission(head, route).await;
         // The client of a stream may wait for a response before it sends more.
         let is_stream = body.size_hint().exact().is_none();
         let is_framed = is_stream && RpcProtocol::of_body(&head.headers).is_some();

@@ -48,7 +48,7 @@ use crate::service::naming::{Located, NamedRecord, Subject};
 use crate::service::submit;
 
 /// Maximum concurrent observations.
-const OBSERVED_MAX: usize = super::EXECUTIONS_MAX as usize;
+const OBSERVED_MAX: usize = crate::admission::EXECUTIONS_MIN;
 
 /// Identical keyless requests within this window count as duplicates. It covers automatic retries
 /// but not most deliberate repeat orders.
@@ -297,7 +297,8 @@ impl<'a> Observer<'a> {
 
     async fn request(&self, caller: &Identity) -> Result<HttpRequest, Problem> {
         self.unbuffered.clone().map_or(Ok(()), Err)?;
-        let memory = self.gateway.shared.resources.memory.for_tenant(&caller.tenant);
+        let holder = self.gateway.holder(caller, &self.route);
+        let memory = self.gateway.shared.resources.memory.for_holder(holder);
         self.gateway.decode(self.head, &self.body.bytes, &memory).await
     }
 

@@ -16,8 +16,9 @@ use super::exchange::{UNSTORED_BYTES_MAX, UpstreamBody, UpstreamResponse};
 use super::headers::response_headers;
 use super::live_stream::StreamWriter;
 use super::upstream::Reply;
+use crate::admission::BodyMemory;
 use crate::config::{Operation, is_stored_header};
-use crate::net::body::budget::BodyMemory;
+use crate::net::rpc::RpcProtocol;
 use crate::protocols::RequestShape;
 use crate::protocols::effect::{EffectRules, ResponseParts, router};
 use crate::service::journal::wire;
@@ -104,6 +105,16 @@ impl StorePolicy {
             Some(expected) => self.rules.journaled(&response, expected).1,
             None => self.rules.effect(&response),
         }
+    }
+
+    /// Classifies a response whose body there was no memory to read. Unlike an oversized body, it
+    /// may well be an RPC's error or a proxy's page.
+    pub(super) fn effect_unread(&self, head: &response::Parts, attempt_no: u32) -> Effect {
+        let needs_body = head.status.is_server_error()
+            || self.shape().finishes_in_body()
+            || self.rules.depends_on_body(&head.headers)
+            || RpcProtocol::of_body(&head.headers).is_some();
+        if needs_body { Effect::Unknown } else { self.effect(head, None, attempt_no) }
     }
 
     /// Whether the head of a response is enough to store it, and how much of its body to buffer.

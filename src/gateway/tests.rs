@@ -32,6 +32,7 @@ mod profiles;
 mod protobuf_keys;
 mod refresh;
 mod released_traits;
+mod scarce_memory;
 mod serving;
 mod shadow;
 mod storage_rules;

@@ -28,6 +28,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{self, Sleep};
 
+use crate::net::read_buffers;
 use crate::net::rpc::ErrorFormat;
 use crate::net::shutdown::Stop;
 use crate::net::tls::{ServerFiles, ServerTls, TlsError};
@@ -80,7 +81,7 @@ const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
 /// first and no request is lost on a closing connection.
 const IDLE_MAX: Duration = Duration::from_secs(75);
 
-/// Maximum concurrent connections per listener. Further connections wait in the kernel backlog.
+/// The usual maximum of a listener's connections. Further ones wait in the kernel backlog.
 pub(crate) const CONNECTIONS_MAX: usize = 8192;
 
 /// Delay after a failed `accept`, typically caused by file descriptor exhaustion.
@@ -165,7 +166,17 @@ pub(crate) async fn serve_routes(
     let Port { listener, tls, connections_max, rules } = port;
     let mut slots = Slots::new(connections_max);
     let mut connections = JoinSet::new();
+    if rules.proxy {
+        slots.publish_usage();
+    }
     loop {
+        // The gateway reads or refuses a request's body at once, but a worker's outcome may wait.
+        if !rules.proxy
+            && let Err(error) = read_buffers::limit_socket(&listener, slots.open())
+        {
+            tracing::debug!(%error, "cannot limit the receive buffers");
+        }
+
         let accepted = tokio::select! {
             biased;
             () = stop.requested() => break,

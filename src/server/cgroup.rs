@@ -1,7 +1,7 @@
 //! Finds the memory limit that cgroup v1 or v2 puts on this process.
 
 use std::fs;
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 
 use bytesize::ByteSize;
 
@@ -17,6 +17,16 @@ const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_by
 pub(super) fn memory_limit() -> Option<ByteSize> {
     let memberships = fs::read_to_string("/proc/self/cgroup").ok()?;
     tightest(&memberships, &mounts::read(), |file| fs::read_to_string(file).ok()).map(ByteSize::b)
+}
+
+/// The statistics of the process's cgroup, if that has version 2.
+pub(super) fn memory_stats() -> Option<PathBuf> {
+    let memberships = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let mounts = mounts::read();
+    mounts.iter().filter(|mount| mount.kind == "cgroup2").find_map(|mount| {
+        let file = mount.point.join(group_in(mount, &memberships)?).join("memory.stat");
+        file.exists().then_some(file)
+    })
 }
 
 fn tightest(

@@ -1,4 +1,4 @@
-//! Fits the defaults of a node or a gateway to its memory limit.
+//! Fits the defaults of a node or a gateway to its memory limit, or else to its machine.
 //!
 //! The kernel kills a process that exceeds the limit, and every request that it was running then
 //! has an unknown outcome. A refused request only has to be sent again.
@@ -6,45 +6,68 @@
 use bytesize::ByteSize;
 
 use super::cgroup;
+use crate::admission::{BodyMemory, CODE_BYTES, Headroom, Meter, usage};
 use crate::config::process::least_body_memory;
-use crate::config::{Process, ProcessOptions};
-use crate::net::body::budget::BodyMemory;
-use crate::net::body::headroom::CODE_BYTES;
-use crate::net::short_reads;
+use crate::config::{GatewaySettings, ProcessOptions};
+use crate::net::listener::CONNECTIONS_MAX;
+use crate::net::read_buffers;
 
 /// The smallest limit that the defaults can follow.
 const LIMIT_MIN: ByteSize = ByteSize::mib(128);
-
-/// From this limit on, every connection can afford a large read buffer.
-const LARGE_READS_FROM: ByteSize = ByteSize::gib(4);
 
 /// The part of the limit for each client. Its connection, its request and that request's
 /// connection to the API take about two thirds of this.
 const BYTES_PER_CONNECTION: u64 = 112 << 10;
 
+/// The same for each execution slot, of which there are therefore fewer than connections.
+const BYTES_PER_EXECUTION: u64 = 128 << 10;
+
 /// What the edge of a process may use.
+#[derive(Clone)]
 pub(crate) struct MemoryPlan {
-    pub(crate) bodies: BodyMemory,
+    pub(super) bodies: BodyMemory,
     /// The most connections of each listener.
-    pub(crate) connections: usize,
+    pub(super) connections: usize,
+    pub(super) executions: usize,
 }
 
 impl MemoryPlan {
     /// Reads the limit, applies it to the buffers of the whole process, and logs the result.
-    pub(crate) fn apply(process: &Process, options: &ProcessOptions) -> Self {
-        let Some(limit) = cgroup::memory_limit() else {
-            return Self { bodies: BodyMemory::new(process.body_memory), connections: usize::MAX };
-        };
-        cluster::internal::set_memory_limit(limit.as_u64());
-        if limit < LARGE_READS_FROM {
-            short_reads::enable();
-        }
-
+    pub(crate) fn apply(gateway: Option<&GatewaySettings>, options: &ProcessOptions) -> Self {
         let demands = Demands {
-            bodies: options.resources.has_body_memory.then_some(process.body_memory),
+            bodies: options.resources.body_memory,
             block_cache: options.resources.block_cache,
-            max_request_body: process.gateway.as_ref().map(|gateway| gateway.max_request_body),
+            max_request_body: gateway.map(|gateway| gateway.max_request_body),
         };
+
+        let limits = [cgroup::memory_limit(), options.resources.memory_limit];
+        let plan = match limits.into_iter().flatten().min() {
+            Some(limit) => Self::under_limit(limit, &demands),
+            None => Self::on_machine(ByteSize::b(cluster::internal::total_memory()), &demands),
+        };
+
+        let bodies = plan.bodies.clone();
+        usage::publish(move || bodies.usage());
+        plan
+    }
+
+    /// Other programs may need the machine too, so the process plans for half of it. The measured
+    /// memory only paces responses.
+    fn on_machine(memory: ByteSize, demands: &Demands) -> Self {
+        let bodies = demands.bodies.unwrap_or(generous_budget(memory));
+        let headroom = Headroom::new(memory.as_u64(), false, Meter::new(None));
+        let half = memory.as_u64() / 2;
+        Self {
+            bodies: BodyMemory::new(bodies).within(headroom),
+            connections: CONNECTIONS_MAX.max((half / BYTES_PER_CONNECTION) as usize),
+            executions: (half / BYTES_PER_EXECUTION) as usize,
+        }
+    }
+
+    fn under_limit(limit: ByteSize, demands: &Demands) -> Self {
+        cluster::internal::set_memory_limit(limit.as_u64());
+        read_buffers::fit_to(limit.as_u64());
+
         let bodies = demands.bodies_within(limit);
         tracing::info!(%limit, %bodies, "memory limit");
         if let Some(setting) = demands.excess(limit) {
@@ -54,12 +77,20 @@ impl MemoryPlan {
             );
         }
 
+        let meter = Meter::new(cgroup::memory_stats());
+        let headroom = Headroom::new(limit.as_u64(), demands.bodies.is_none(), meter);
         Self {
-            bodies: BodyMemory::new(bodies).within(limit, demands.bodies.is_none()),
-            connections: usize::try_from(limit.as_u64() / BYTES_PER_CONNECTION)
-                .unwrap_or(usize::MAX),
+            bodies: BodyMemory::new(bodies).within(headroom),
+            connections: (limit.as_u64() / BYTES_PER_CONNECTION) as usize,
+            executions: (limit.as_u64() / BYTES_PER_EXECUTION) as usize,
         }
     }
+}
+
+/// Each request reserves its whole `max_snapshot`, so that its response always fits, but few use
+/// much of it. If all do, the bodies and their copies take half of the memory.
+fn generous_budget(memory: ByteSize) -> ByteSize {
+    BodyMemory::DEFAULT.max(ByteSize::b(memory.as_u64() / 4))
 }
 
 /// The settings that take precedence over the limit.
@@ -79,7 +110,7 @@ impl Demands {
     fn bodies_within(&self, limit: ByteSize) -> ByteSize {
         // Small requests use little of what they reserve. The budget can be generous to them,
         // because the gateway also checks what the process really holds.
-        let fitting = ByteSize::b(self.available(limit) / 8 * 5).min(BodyMemory::DEFAULT);
+        let fitting = ByteSize::b(self.available(limit) / 8 * 5).min(generous_budget(limit));
         self.bodies.unwrap_or(fitting.max(least_body_memory(self.max_request_body)))
     }
 
@@ -110,11 +141,23 @@ mod tests {
     #[test]
     fn default_budget_follows_the_limit_as_documented() {
         let demands = Demands { max_request_body: Some(ByteSize::mib(1)), ..Demands::default() };
-        for (limit, bodies) in [(128, 60), (256, 140), (512, 256), (65_536, 256)] {
+        for (limit, bodies) in [(128, 60), (256, 140), (512, 256), (4096, 1024)] {
             assert_eq!(demands.bodies_within(ByteSize::mib(limit)), ByteSize::mib(bodies));
             assert_eq!(demands.excess(ByteSize::mib(limit)), None);
         }
         assert!(demands.excess(ByteSize::mib(20)).is_some());
+    }
+
+    #[test]
+    fn budget_follows_the_machine_unless_it_is_written() {
+        let running = |gibibytes, bodies| {
+            let demands = Demands { bodies, ..Demands::default() };
+            let plan = MemoryPlan::on_machine(ByteSize::gib(gibibytes), &demands);
+            let mut reserved = plan.bodies.for_unidentified().for_new_work();
+            (0..).take_while(|_| reserved.grow(1 << 20).is_ok()).count()
+        };
+        assert_eq!([1, 8].map(|gibibytes| running(gibibytes, None)), [179, 1433]);
+        assert_eq!(running(8, Some(BodyMemory::DEFAULT)), 179);
     }
 
     #[test]

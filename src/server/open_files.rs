@@ -6,6 +6,8 @@
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::ServerError;
+use super::memory::MemoryPlan;
+use crate::admission::EXECUTIONS_MIN;
 use crate::net::listener::CONNECTIONS_MAX;
 
 /// Standard streams, runtimes, listeners, and certificate and key files while they are reloaded.
@@ -29,6 +31,10 @@ const PEER_PORT_EXTRA: usize = 64 + 64;
 
 /// The fewest HTTP connections, of all kinds together, that a process starts with.
 const CONNECTIONS_MIN: usize = 64;
+
+/// The most clients of a gateway. Each may need a connection to one replica of the API, and Linux
+/// has about 28,000 ports for those.
+const CLIENTS_MAX: usize = 2 * CONNECTIONS_MAX;
 
 /// Soft limits to try: the default maximum of Linux, then that of macOS.
 const SOFT_LIMITS: [u64; 2] = [1 << 20, 10_240];
@@ -57,8 +63,11 @@ pub(crate) struct ConnectionLimits {
 
 impl ConnectionLimits {
     /// Raises the soft open-file limit as far as the hard limit allows, and divides it. No
-    /// listener gets more connections than are `affordable` in memory.
-    pub(crate) fn for_process(workload: Workload, affordable: usize) -> Result<Self, ServerError> {
+    /// listener gets more connections than fit into `memory`.
+    pub(crate) fn for_process(
+        workload: Workload,
+        memory: &MemoryPlan,
+    ) -> Result<Self, ServerError> {
         let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| {
             ServerError::Message(format!("cannot read the open-file limit: {error}"))
         })?;
@@ -67,12 +76,18 @@ impl ConnectionLimits {
         });
         let open_files = raised.unwrap_or(soft).min(SOFT_LIMITS[0]) as usize;
         let mut limits = Self::divide(open_files, workload)?;
-        limits.api = limits.api.min(affordable);
-        limits.clients = limits.clients.min(affordable);
+        limits.api = limits.api.min(memory.connections);
+        limits.clients = limits.clients.min(memory.connections);
 
         let Self { api, clients, upstream } = limits;
-        tracing::info!(open_files, api, clients, upstream, "connection limits");
+        let executions = limits.executions(memory);
+        tracing::info!(open_files, api, clients, upstream, executions, "connection limits");
         Ok(limits)
+    }
+
+    /// The gateway's execution slots. They leave some connections to refusals and to reads.
+    pub(super) fn executions(&self, memory: &MemoryPlan) -> usize {
+        (self.clients - self.clients / 16).min(memory.executions).max(EXECUTIONS_MIN)
     }
 
     /// WebSocket tunnels leave a quarter of the client connections to requests.
@@ -113,7 +128,7 @@ impl ConnectionLimits {
         let api = (free / 4 / api_listeners).min(CONNECTIONS_MAX);
         let gateway = free - api * api_listeners;
         // Every accepted HTTP/1.1 client can have an upstream connection without waiting.
-        let clients = (gateway / (1 + files_per_upstream)).min(CONNECTIONS_MAX);
+        let clients = (gateway / (1 + files_per_upstream)).min(CLIENTS_MAX);
         Ok(Self { api, clients, upstream: (gateway - clients) / files_per_upstream })
     }
 }
@@ -128,7 +143,7 @@ mod tests {
         for (limit, workload, [api, clients, upstream]) in [
             (536, node, [16, 24, 24]),
             (1024, node, [138, 207, 207]),
-            (65_536, node, [8192, 8192, 32_552]),
+            (65_536, node, [8192, 16_384, 24_360]),
             (1024, Workload::Node { gateway: false, engine_threads: 1 }, [552, 0, 0]),
             (1024, Workload::Node { gateway: false, engine_threads: 9 }, [520, 0, 0]),
             (1024, Workload::Gateway, [240, 360, 360]),

@@ -16,12 +16,13 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
 use super::event_streams::EventStreams;
+use super::memory::MemoryPlan;
 use super::open_files::ConnectionLimits;
 use super::{ServerError, backup, credential_key, public_health};
+use crate::admission::{ExecutionSlots, usage};
 use crate::auth::tenant::Tenants;
 use crate::config::{GatewaySettings, Policy, ProcessOptions};
 use crate::gateway::{self, Gateway, Upstreams};
-use crate::net::body::budget::BodyMemory;
 use crate::net::listener;
 use crate::net::listener::{Port, Routes};
 use crate::net::shutdown::{self, Stop, Stopper};
@@ -93,7 +94,7 @@ pub(crate) struct ProcessContext {
     pub(crate) metrics: PrometheusHandle,
     /// Stops the listeners.
     pub(crate) edge: Stop,
-    pub(crate) memory: BodyMemory,
+    pub(crate) memory: MemoryPlan,
     pub(crate) limits: ConnectionLimits,
     pub(crate) options: Arc<ProcessOptions>,
     pub(crate) encryption: Encryption,
@@ -268,11 +269,21 @@ impl HostedGateway {
             limits.websockets(),
             clock,
         ));
+        let slots = Arc::new(ExecutionSlots::new(limits.executions(&memory)));
+        let published = Arc::clone(&slots);
+        usage::publish(move || vec![published.usage()]);
         let (finish_within, store) = (settings.finish_within, backend.clone());
         let first = move |policy: Arc<Policy>| -> Gateway {
-            let (tenants, upstreams) = (Tenants::new(&policy), Arc::clone(&upstreams));
-            let (settings, memory) = (settings.clone(), memory.clone());
-            Gateway::with_upstreams(store.clone(), policy, tenants, settings, memory, upstreams)
+            let tenants = Tenants::new(&policy);
+            Gateway::with_upstreams(
+                store.clone(),
+                policy,
+                tenants,
+                settings.clone(),
+                memory.bodies.clone(),
+                Arc::clone(&slots),
+                Arc::clone(&upstreams),
+            )
         };
         if let Some(last) = context.last_policy.clone() {
             if let Some(policy) = last.load(&folder) {
@@ -340,6 +351,7 @@ fn reloading_api(
     context: &ProcessContext,
 ) -> (Routes, PolicyVersion, LoadedPolicy) {
     let ProcessContext { folder, metrics, memory, gateway_serves, .. } = context.clone();
+    let memory = memory.bodies;
     crate::service::stats::start(&client, &metrics);
     let backend = context.backend(client.clone());
     let (loaded, policy) = watch::channel(None);

@@ -2,6 +2,8 @@
 //!
 //! It reads the existing metrics once per interval, so it adds nothing to the request path.
 
+pub(crate) mod resources;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{LazyLock, Once};
 
@@ -11,7 +13,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use protocol::Timestamp;
 
 use super::advice::ledger::Ledger;
-use crate::telemetry::metrics::{api, gateway};
+use crate::telemetry::metrics::{api, gateway, process};
 
 // Names in a report. Processes of different releases exchange them, so they must not change.
 pub(crate) const EXECUTED: &str = "executed";
@@ -69,6 +71,7 @@ async fn report(client: Client, metrics: PrometheusHandle) {
         (report.series, report.operations) = recent.add(reading);
         let own = report.operations.entry(PROCESS.to_owned()).or_default();
         own.extend(Ledger::local().to_values());
+        resources::update(own);
         client.stats().publish(report).await;
     }
 }
@@ -180,6 +183,7 @@ fn traffic_name(line: &Line<'_>) -> Option<String> {
     match line.name {
         api::OPERATION_REQUESTS => Some(format!("{OUTCOME}{}", line.label("outcome")?)),
         api::OPERATION_PROBLEMS => Some(format!("{ERROR}{}", line.label("code")?)),
+        process::OVERLOAD => Some(format!("{}{}", resources::REFUSED, line.label("resource")?)),
         gateway::AUTH_CALLS => Some(format!("{AUTH}{}", line.label("result")?)),
         _ => None,
     }

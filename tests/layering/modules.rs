@@ -8,6 +8,7 @@ use super::{Source, check, sources};
 const LAYERS: &[&[&str]] = &[
     &["telemetry"],
     &["problem"],
+    &["admission"],
     &["net"],
     &["protocols"],
     &["config"],

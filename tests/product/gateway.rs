@@ -9,6 +9,7 @@ pub(crate) mod responses;
 pub(crate) mod routes;
 pub(crate) mod services;
 pub(crate) mod shadow;
+mod shares;
 pub(crate) mod stored_errors;
 pub(crate) mod streams;
 pub(crate) mod transparency;

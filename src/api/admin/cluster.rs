@@ -19,6 +19,7 @@ use super::backup::BackupView;
 use super::clock::ClockView;
 use super::healing::{HealingView, require_undrained};
 use super::network::NetworkView;
+use super::resources::ResourceView;
 use super::shard_sets::ShardSetView;
 use super::storage::StorageView;
 use super::{Call, quarantine};
@@ -62,6 +63,9 @@ pub(crate) struct ClusterView<'a> {
     // Releases before 0.7.0 do not report it.
     #[serde(default)]
     pub(crate) network: NetworkView,
+    /// A node lists those of every process, and a standalone gateway only its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) resources: Vec<ResourceView>,
     // Release 0.1.0 does not report it.
     #[schema(value_type = FeatureVersionView)]
     pub(crate) feature_version: Option<FeatureVersionView>,
@@ -188,6 +192,7 @@ pub(in crate::api) async fn status(
         storage: api.backend.client().map(StorageView::of),
         former_namings,
         quarantine,
+        resources: api.backend.client().map(ResourceView::all).unwrap_or_default(),
         ..view
     }))
 }
@@ -303,6 +308,7 @@ fn view<'a>(
         storage: None,
         former_namings: None,
         quarantine: None,
+        resources: Vec::new(),
     }
 }
 

@@ -18,6 +18,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::{Call, locate, not_an_id, reason_of};
+use crate::admission::Reservation;
 use crate::api::Api;
 use crate::api::claims::body::{ClaimBody, RequestBody, ResponseBody};
 use crate::api::claims::outcome::{StateResponse, rendered};
@@ -30,7 +31,6 @@ use crate::auth::tenant::{
 };
 use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{CallerKind, Isolate, Policy, Role, RouteMatch, parse_time};
-use crate::net::body::budget::Reservation;
 use crate::problem::{Code, Executed, Problem};
 use crate::service::audit::{AuditOutcome, ImportKey};
 use crate::service::backend::Store;

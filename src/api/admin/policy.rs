@@ -13,13 +13,13 @@ use serde_json::json;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{policy_history, reason_of};
+use crate::admission::BodyMemory;
 use crate::api::Api;
 use crate::api::claims::outcome::rendered;
 use crate::api::extract;
 use crate::auth::admin::Principal;
 use crate::config::syntax::limits::POLICY_JSON_BYTES_MAX;
 use crate::config::{Diagnostic, Role, Severity};
-use crate::net::body::budget::BodyMemory;
 use crate::net::body::buffer;
 use crate::net::offload;
 use crate::problem::{Code, Executed, Problem};

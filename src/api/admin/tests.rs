@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tower::ServiceExt;
 
+use crate::admission::BodyMemory;
 use crate::config::Policy;
-use crate::net::body::budget::BodyMemory;
 use crate::service::backend::tests::MemoryBackend;
 
 mod access;

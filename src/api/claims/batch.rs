@@ -29,8 +29,8 @@ use super::outcome::{
 };
 use super::pending::ClaimOptions;
 use super::{Call, grant};
+use crate::admission::Reservation;
 use crate::api::{Api, extract, json};
-use crate::net::body::budget::Reservation;
 use crate::net::json::short_list;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
@@ -90,7 +90,7 @@ pub(super) async fn claim(
     request: Request,
 ) -> Result<Handled, Problem> {
     let (call, buffered) = Call::receive_new_work(&api, request).await?;
-    let memory = api.memory.for_tenant(&call.identity.tenant);
+    let memory = api.memory.for_workers(&call.identity.tenant);
     let (started, deadline, api) = (Instant::now(), call.deadline, &*api);
     let recipient = &call.recipient.clone();
     let claims = join_all(items(call).await?.into_iter().map(|item| prepare(api, item))).await;

@@ -16,10 +16,10 @@ use super::body::{ClaimBody, duration};
 use super::outcome::{GrantResponse, ReplayBody};
 use super::pending::{ClaimOptions, PendingClaim, Recipient};
 use super::{Call, input, journal, locate, outcome};
+use crate::admission::Reservation;
 use crate::api::extract;
 use crate::api::{Api, json, metrics};
 use crate::config::{OperationSettings, ReplayMode, duration_text};
-use crate::net::body::budget::Reservation;
 use crate::net::offload;
 use crate::problem::Problem;
 use crate::service::backend::Store;
@@ -148,7 +148,7 @@ struct ClaimTerms {
 pub(super) async fn prepare(api: &Api, call: Call) -> Result<ClaimRequest, Problem> {
     call.admit(api)?;
     let Call { identity, origin, body, deadline, is_retry, .. } = call;
-    let reservation = api.memory.for_tenant(&identity.tenant).for_new_work();
+    let reservation = api.memory.for_workers(&identity.tenant).for_new_work();
     let (named, wanted) = offload::run(body.len(), move || parse(&body, reservation)).await?;
     let traffic = api.traffic.of(&named.operation);
     let located = locate(api, &identity, named, is_retry, deadline).await;

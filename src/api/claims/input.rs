@@ -6,8 +6,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use protocol::Fingerprint;
 
 use super::body::{ClaimBody, RequestBody, base64_bytes};
+use crate::admission::Reservation;
 use crate::config::is_target;
-use crate::net::body::budget::Reservation;
 use crate::net::body::decompress::Content;
 use crate::problem::Problem;
 use crate::service::claim_input::{ClaimContent, HttpRequest};

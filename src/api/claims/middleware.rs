@@ -89,7 +89,7 @@ async fn serve_claim(api: Arc<Api>, call: Call, routing: Routing) -> Result<Resp
         caller: body.caller.filter(|caller| !caller.is_empty()),
         attempt: body.attempt,
         journal_database: journal::database(body.journal_database)?,
-        memory: api.memory.for_tenant(&call.identity.tenant),
+        memory: api.memory.for_workers(&call.identity.tenant),
         is_retry: call.is_retry,
     });
     let routed = host::select(&api, &call, &routing, &mut incoming).await;

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use tower::ServiceExt;
 
 use super::*;
+use crate::admission::BodyMemory;
 use crate::config::Policy;
-use crate::net::body::budget::BodyMemory;
 use crate::service::backend::tests::MemoryBackend;
 
 mod batches;

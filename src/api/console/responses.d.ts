@@ -125,6 +125,7 @@ type ClusterView = {
   node?: number | null;
   nodes: Array<NodeView>;
   quarantine?: QuarantineView | null;
+  resources?: Array<ResourceView>;
   shard_sets?: Array<ShardSetView>;
   shards: Array<ShardView>;
   storage?: StorageView | null;
@@ -196,6 +197,12 @@ type HealingView = {
   drained: Array<number>;
   slow: Array<number>;
   under_replicated: Array<number>;
+};
+
+type HolderView = {
+  amount: number;
+  operation?: string | null;
+  tenant: string;
 };
 
 type LinkView = {
@@ -455,6 +462,16 @@ type ReportingProcess = {
   name: string;
   reporting: boolean;
   version?: string | null;
+};
+
+type ResourceView = {
+  limit?: number | null;
+  process: string;
+  recent_refusals: number;
+  resource: string;
+  routes: Array<HolderView>;
+  tenants: Array<HolderView>;
+  used?: number | null;
 };
 
 type ResponseView = {

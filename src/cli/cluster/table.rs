@@ -17,6 +17,7 @@ pub(super) fn table(status: &ClusterView<'_>) -> String {
     lines.extend(status.nodes.iter().map(|node| node_line(status, node)));
     lines.extend(status.shards.iter().map(shard_line));
     lines += &super::network::lines(status);
+    lines += &super::resources::lines(&status.resources);
     lines += &super::reshard::lines(&status.shard_sets);
     lines.extend(status.healing.as_ref().map(super::healing::notice));
     lines.extend(status.storage.as_ref().map(super::storage::lines));

@@ -8,7 +8,6 @@ use crate::cli::CliError;
 use crate::cli::setting::setting;
 use crate::config::process::edge::EdgeSettings;
 use crate::config::{GatewaySettings, ProcessOptions, Severity};
-use crate::net::body::budget::BodyMemory;
 
 /// The arguments become a process file, so that the same rules validate both.
 pub(super) fn apply(
@@ -17,7 +16,7 @@ pub(super) fn apply(
     options: ProcessOptions,
 ) -> Result<EdgeSettings, CliError> {
     if arguments.is_empty() {
-        return Ok(EdgeSettings { gateway, body_memory: BodyMemory::DEFAULT, options });
+        return Ok(EdgeSettings { gateway, options });
     }
     let invalid = |error: String| CliError::Message(format!("--set: {error}"));
 

@@ -18,6 +18,7 @@ use crate::config::keyring::Keyring;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::gateway::dry_run::BODY_BYTES_MAX;
 use crate::net::shutdown::{self, Stopper};
+use crate::server::memory::MemoryPlan;
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
     HostedGateway, HostedNode, ProcessContext, http_runtime, start_nodes, stop_nodes,
@@ -60,9 +61,10 @@ impl TemporaryCluster {
         let policy = Arc::new(Policy::parse(file, &text)?.0);
         let first = InitialPolicy::of(&policy, text);
 
-        let limits = ConnectionLimits::for_process(Workload::Dev { nodes: 1 }, usize::MAX)?;
+        let memory = MemoryPlan::apply(None, &super::options());
+        let limits = ConnectionLimits::for_process(Workload::Dev { nodes: 1 }, &memory)?;
         let (edge, stop) = shutdown::channel();
-        let mut context = context(folder(file), telemetry::metrics()?, stop, limits);
+        let mut context = context(folder(file), telemetry::metrics()?, stop, memory, limits);
         context.encryption = keys;
         Arc::make_mut(&mut context.options).reconciler = reconciler;
         let ports = vec![NodePorts { peers: listen()?.0, api: listen()?.0 }];

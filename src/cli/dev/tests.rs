@@ -83,8 +83,9 @@ fn requests_stay_within_their_allocation_budget() {
     let policy = Policy::parse(Path::new("dev.toml"), POLICY).unwrap().0;
     let plans = plans(dir.path(), nodes, &InitialPolicy::of(&policy, POLICY.into())).unwrap();
     let (edge, stop) = shutdown::channel();
-    let limits = ConnectionLimits::for_process(Workload::Dev { nodes: 1 }, usize::MAX).unwrap();
-    let context = context(PathBuf::new(), recorder.handle(), stop, limits);
+    let memory = MemoryPlan::apply(None, &super::options());
+    let limits = ConnectionLimits::for_process(Workload::Dev { nodes: 1 }, &memory).unwrap();
+    let context = context(PathBuf::new(), recorder.handle(), stop, memory, limits);
     let nodes = start_nodes(plans, &context).unwrap();
     let client = nodes[0].client().clone();
     runtime.block_on(all_ready(vec![client.clone()])).unwrap();

@@ -23,11 +23,11 @@ use protocol::{Claim, Command, CommandOutput, RecordName, ShardPosition, Timesta
 use tokio::sync::watch;
 
 use super::{Backend, ClaimStore, Clock, ClusterAdmin};
+use crate::admission::BodyMemory;
 use crate::api::{ProcessState, next_router};
 use crate::auth::tenant::Tenants;
 use crate::config::{GatewaySettings, Policy};
 use crate::gateway::Gateway;
-use crate::net::body::budget::BodyMemory;
 use crate::problem::Problem;
 use crate::service::backend::{self, CustomStore, DigestResult, Store};
 

@@ -8,6 +8,7 @@ use cluster::Quota;
 use http::{HeaderMap, Method};
 
 use super::lookalikes::Lookalikes;
+use crate::admission::Rivals;
 use crate::config::operation::lint;
 use crate::config::{
     ForwardTenant, Operation, OperationSettings, Policy, Protect, Route, RouteMatch, route,
@@ -182,6 +183,25 @@ impl Policy {
             || (self.auth.jwt.is_some() && options.jwt.tenant.is_none())
             || options.forward.iter().any(|it| matches!(it.tenant, ForwardTenant::Header(_)));
         names_any && !options.rejects_unlisted
+    }
+
+    /// Who may compete for the resources of a process.
+    pub(crate) fn rivals(&self) -> Rivals {
+        let options = &self.auth_options;
+        let mut tenants = BTreeSet::from_iter(self.tenants.iter().take(2).map(|each| &*each.name));
+        tenants.extend(self.with_unlisted().filter_map(|each| each.callers.tenant.as_deref()));
+        tenants.extend(options.passthrough.iter().map(|passthrough| &*passthrough.tenant));
+        tenants.extend(options.jwt.tenant.as_deref());
+        if let Some(forward) = &options.forward
+            && let ForwardTenant::Fixed(tenant) = &forward.tenant
+        {
+            tenants.insert(tenant);
+        }
+
+        Rivals {
+            has_several_tenants: tenants.len() > 1 || self.accepts_unlisted_tenants(),
+            has_payments: self.with_unlisted().any(|operation| operation.money),
+        }
     }
 
     /// The tenants in which a request without a valid credential can store a response.

@@ -2,20 +2,16 @@
 
 use std::path::Path;
 
-use bytesize::ByteSize;
-
-use super::{body_memory, gateway_settings, webhook};
+use super::{gateway_settings, webhook};
 use crate::config::reconcile::ReconcilerSettings;
 use crate::config::syntax::diagnostic::{ConfigError, Diagnostic, Diagnostics};
 use crate::config::syntax::file::document;
 use crate::config::syntax::section::Section;
 use crate::config::{GatewaySettings, Kind, ProcessOptions};
-use crate::net::body::budget::BodyMemory;
 
 /// The settings of a process that makes up its own cluster, as `oncegate dev` does.
 pub(crate) struct EdgeSettings {
     pub(crate) gateway: GatewaySettings,
-    pub(crate) body_memory: ByteSize,
     pub(crate) options: ProcessOptions,
 }
 
@@ -37,12 +33,9 @@ impl EdgeSettings {
     fn read(root: &Section<'_>, mut options: ProcessOptions) -> Option<Self> {
         let table = root.require("gateway", root.table("gateway"))?;
         let gateway = gateway_settings(&table, String::new(), &mut options.gateway)?.settings;
-        let body_memory = match root.table("memory") {
-            Some(table) => body_memory(&table, Some(gateway.max_request_body))?,
-            None => BodyMemory::DEFAULT,
-        };
+        options.resources.read_memory(root, Some(gateway.max_request_body));
         options.reconciler = ReconcilerSettings::read(root)?;
         options.webhook = webhook::read(root)?;
-        Some(Self { gateway, body_memory, options })
+        Some(Self { gateway, options })
     }
 }

@@ -1,14 +1,19 @@
-//! Thread counts and the cache size of a process.
+//! Thread counts and the memory of a process.
 
 use std::num::NonZeroUsize;
 use std::thread::available_parallelism;
 
 use bytesize::ByteSize;
 
+use super::{BODY_MEMORY_MAX, least_body_memory};
 use crate::config::syntax::section::Section;
 
 const THREADS_MAX: u64 = 256;
 const CACHE_MAX: ByteSize = ByteSize::tib(1);
+
+/// A smaller `memory.limit` is more likely a wrong unit than a process that could run.
+const LIMIT_MIN: ByteSize = ByteSize::mib(64);
+const LIMIT_MAX: ByteSize = ByteSize::tib(16);
 
 /// Unset values follow the number of cores, which respects CPU affinity and cgroup quotas.
 #[derive(Clone, Copy, Debug, Default)]
@@ -16,14 +21,33 @@ pub(crate) struct ResourceSettings {
     pub(crate) engine_threads: Option<NonZeroUsize>,
     pub(crate) http_threads: Option<NonZeroUsize>,
     pub(crate) block_cache: Option<ByteSize>,
-    /// Whether `memory.bodies` is set, so that it does not follow a memory limit.
-    pub(crate) has_body_memory: bool,
+    /// Unless it is set, the budget follows the process's memory.
+    pub(crate) body_memory: Option<ByteSize>,
+    /// A limit that the process cannot see in its cgroup.
+    pub(crate) memory_limit: Option<ByteSize>,
 }
 
 impl ResourceSettings {
     pub(super) fn read_node(&mut self, node: &Section<'_>) {
         self.engine_threads = threads(node, "engine_threads");
         self.block_cache = node.size("block_cache", CACHE_MAX).map(|size| size.value);
+    }
+
+    /// Reads `[memory]`. `largest` is the gateway's request body limit.
+    pub(super) fn read_memory(&mut self, root: &Section<'_>, largest: Option<ByteSize>) {
+        let Some(memory) = root.table("memory") else { return };
+        self.body_memory = memory.size("bodies", BODY_MEMORY_MAX).map(|size| size.value);
+        self.memory_limit = memory.size("limit", LIMIT_MAX).map(|size| size.value);
+        memory.finish();
+
+        let least = least_body_memory(largest);
+        if self.body_memory.is_some_and(|bodies| bodies < least) {
+            let message = format!("must be at least {least} to hold several maximum-size bodies");
+            memory.wrong_value("bodies", &message);
+        }
+        if self.memory_limit.is_some_and(|limit| limit < LIMIT_MIN) {
+            memory.wrong_value("limit", &format!("must be at least {LIMIT_MIN}"));
+        }
     }
 
     pub(super) fn read_http(&mut self, root: &Section<'_>) {

@@ -117,10 +117,11 @@ impl Gateway {
         }
         let identity = self.admit_stored(&original, &route).await?;
         self.check_operation(&route, generation, version).await?;
-        let memory = self.shared.resources.memory.for_tenant(&identity.tenant);
+        let holder = self.holder(&identity, &route);
+        let memory = self.shared.resources.memory.for_holder(holder.clone());
         let body = original.body.clone().into();
         let (body, slot, reservation) =
-            self.reserve(&identity.tenant, &memory, body, route.settings).await?;
+            self.reserve(&holder, &memory, body, route.settings).await?;
         let context = Context::without_client(&route, &original.client);
         let located = self.locate(head, &body, context, &identity, &memory).await?;
         let origin = Origin::of(&head.headers);

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::head::is_keyed;
+use crate::admission::Reservation;
 use crate::config::OperationSettings;
-use crate::net::body::budget::Reservation;
 use crate::net::body::decompress::{Content, TooLarge};
 use crate::problem::Problem;
 use crate::protocols::{Extent, Message, Role};

@@ -9,16 +9,16 @@ use protocol::internal::record::{Record, State};
 use protocol::policy::ResponseSource;
 use protocol::{Fingerprint, HolderId, IdempotencyKey, Scope, Token};
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 use super::*;
+use crate::admission::{BodyMemory, ExecutionSlots};
 use crate::config::OperationSettings;
 use crate::config::{CallerKind, Operation};
 use crate::gateway::headers::ForwardedKey;
 use crate::gateway::tests::backend::{Fault, Kind, SubmitErrorKind, TestBackend};
 use crate::gateway::tests::operation;
 use crate::gateway::tests::stub::{Step, Stub, TIMEOUT};
-use crate::net::body::budget::BodyMemory;
 use crate::protocols::effect::EffectRules;
 use crate::service::backend::{ClaimStore, Clock};
 use crate::service::claim_input::ClaimContent;
@@ -175,8 +175,7 @@ fn memory() -> BodyMemory {
 
 fn run(job: Job) -> oneshot::Receiver<Reply> {
     let (client, response) = oneshot::channel();
-    let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-    tokio::spawn(job.run(client, InFlight::new(permit, Arc::default())));
+    tokio::spawn(job.run(client, ExecutionSlots::new(1).occupy(1)));
     response
 }
 

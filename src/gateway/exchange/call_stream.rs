@@ -4,6 +4,7 @@
 //! response is the outcome. If an MCP server closes the stream before it, the gateway resumes the
 //! stream, because the result of a client's own resumption would bypass the record.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -13,7 +14,10 @@ use http::{HeaderValue, Request, Response, response};
 use http_body_util::BodyExt;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ExchangeEvent, ExtraMemory, UpstreamBody, UpstreamRequest, UpstreamResponse};
+use super::buffer::{ExtraMemory, reader};
+use super::{ExchangeEvent, UpstreamBody, UpstreamRequest, UpstreamResponse};
+use crate::admission::BodyReader;
+use crate::gateway::metrics;
 use crate::gateway::store_policy::StorePolicy;
 use crate::gateway::upstream::{Reply, Upstream};
 use crate::net::event_stream::{Event, Parser};
@@ -38,6 +42,7 @@ struct CallStream<'a> {
     head: response::Parts,
     policy: &'a StorePolicy,
     memory: ExtraMemory,
+    reader: BodyReader,
     /// The size of the largest event so far, for which memory is reserved.
     peak_bytes: u64,
     last_event_id: Option<HeaderValue>,
@@ -59,10 +64,15 @@ pub(super) async fn receive(
     ends: Instant,
 ) -> ExchangeEvent {
     let (head, mut body) = response.into_parts();
-    let memory =
-        ExtraMemory { reserved: policy.max_snapshot, reservation: policy.memory.for_new_work() };
-    let mut stream =
-        CallStream { head, policy, memory, peak_bytes: 0, last_event_id: None, pause: PAUSE_MIN };
+    let mut stream = CallStream {
+        head,
+        policy,
+        memory: ExtraMemory::new(policy),
+        reader: reader(policy, None, EVENT_BYTES_MAX, ends),
+        peak_bytes: 0,
+        last_event_id: None,
+        pause: PAUSE_MIN,
+    };
     let found = loop {
         if let Some(event) = stream.find_response(body).await {
             break Some(event);
@@ -79,7 +89,14 @@ pub(super) async fn receive(
         tracing::warn!("the upstream's event stream ended without a JSON-RPC response");
         return ExchangeEvent::Broken;
     };
-    let (head, body) = (stream.head, stream.memory.reservation.hold(Bytes::from(event.encode())));
+
+    // The response is in memory already, and without it the outcome would be unknown.
+    let mut head = stream.head;
+    if let Ok(Some(turn)) = stream.reader.finish(event.data.len() as u64).await {
+        head.extensions.insert(Arc::new(turn));
+    }
+
+    let body = stream.memory.reservation.hold(Bytes::from(event.encode()));
     let effect = policy.effect(&head, Some(&body), attempt_no);
     ExchangeEvent::Answered(Box::new(UpstreamResponse {
         head,
@@ -93,7 +110,13 @@ impl CallStream<'_> {
     async fn find_response(&mut self, mut body: Reply) -> Option<Event> {
         let mut parser = Parser::default();
         loop {
-            let chunk = body.frame().await?.ok()?.into_data().unwrap_or_default();
+            if self.reader.wait(parser.buffered_bytes() as u64).await.is_err() {
+                metrics::unstored_body();
+                self.last_event_id = None;
+                return None;
+            }
+
+            let chunk = self.reader.read(body.frame()).await?.ok()?.into_data().unwrap_or_default();
             let peak = self.peak_bytes.max((parser.buffered_bytes() + chunk.len()) as u64);
             if peak > EVENT_BYTES_MAX || !self.memory.has_capacity(self.peak_bytes, peak) {
                 tracing::warn!(bytes = peak, "an event of the upstream is too large to buffer");

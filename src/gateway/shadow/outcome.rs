@@ -12,10 +12,10 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::tee::{BodyCopy, End, Tee};
+use crate::admission::Reservation;
 use crate::config::OperationSettings;
 use crate::gateway::exchange::UNSTORED_BYTES_MAX;
 use crate::gateway::store_policy::StorePolicy;
-use crate::net::body::budget::Reservation;
 use crate::net::rpc::RpcProtocol;
 use crate::protocols::{grpc, result_event};
 use crate::service::advice::{Advisor, Symptom};

@@ -9,7 +9,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::net::body::budget::Reservation;
+use crate::admission::Reservation;
 use crate::net::rpc::trailer_frame;
 
 /// A body, or as much of it as was captured.
@@ -154,7 +154,7 @@ mod tests {
     use http_body_util::BodyExt;
 
     use super::*;
-    use crate::net::body::budget::BodyMemory;
+    use crate::admission::BodyMemory;
 
     async fn copied(parts: &[&'static str], limit: u64, memory: u64) -> (Bytes, End) {
         let parts: Vec<_> = parts.iter().map(|part| Ok::<_, Infallible>(*part)).collect();

@@ -9,11 +9,10 @@ use super::API_KEY;
 use super::authentication::{TRUSTED, trusted};
 use super::client::{Served, keyed, request};
 use super::stub::{Step, Stub};
-use crate::gateway::EXECUTIONS_MAX;
-use crate::net::body::budget::BodyMemory;
+use crate::admission::{BodyMemory, EXECUTIONS_MIN};
 
 /// Both tests have capacity for 20 executions, of which a lone tenant gets 80%.
-const CAPACITY: u32 = 20;
+const CAPACITY: usize = 20;
 const SHARE: usize = 16;
 
 /// An upstream that never responds to its first [`SHARE`] requests.
@@ -44,8 +43,7 @@ async fn assert_flood_is_contained(served: &Served, stub: &Stub, limit: &str) {
 async fn one_tenant_cannot_take_all_execution_slots() {
     let stub = stalling_upstream().await;
     let served = Served::new(&stub, TRUSTED).await;
-    let slots = &served.gateway.shared.resources.executions.free;
-    let _excess = slots.acquire_many(EXECUTIONS_MAX - CAPACITY).await.unwrap();
+    let _excess = served.gateway.shared.resources.executions.occupy(EXECUTIONS_MIN - CAPACITY);
     assert_flood_is_contained(&served, &stub, "too many executions").await;
 }
 
@@ -53,7 +51,7 @@ async fn one_tenant_cannot_take_all_execution_slots() {
 async fn one_tenant_cannot_take_all_body_memory() {
     let stub = stalling_upstream().await;
     // An execution reserves 64 KiB, and new work may use seven eighths of the budget.
-    let memory = BodyMemory::new(ByteSize::kib(u64::from(CAPACITY) * 64 * 8 / 7));
+    let memory = BodyMemory::new(ByteSize::kib(CAPACITY as u64 * 64 * 8 / 7));
     let served = Served::within(memory, &stub, TRUSTED).await;
     assert_flood_is_contained(&served, &stub, "memory.bodies").await;
 }

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::client::{Served, keyed, request};
 use super::stub::{Step, Stub, TIMEOUT};
-use crate::gateway::EXECUTIONS_MAX;
+use crate::admission::EXECUTIONS_MIN;
 
 const CREATED: &str = "HTTP/1.1 201 Created\r\ncontent-length: 0\r\n\r\n";
 
@@ -16,8 +16,7 @@ const CREATED: &str = "HTTP/1.1 201 Created\r\ncontent-length: 0\r\n\r\n";
 async fn executions_beyond_capacity_are_rejected_and_claim_nothing() {
     let stub = Stub::responding(CREATED).await;
     let served = Served::new(&stub, "").await;
-    let executions = Arc::clone(&served.gateway.shared.resources.executions.free);
-    let all = executions.acquire_many(EXECUTIONS_MAX).await.unwrap();
+    let all = served.gateway.shared.resources.executions.occupy(EXECUTIONS_MIN);
     let got = served.keyed("POST /orders", "k", "{}").await;
     assert_eq!(got.problem(), (503, "shard-unavailable".into()));
     assert!(got.one("retry-after").is_some());

@@ -10,9 +10,9 @@ use super::API_KEY;
 use super::authentication::TRUSTED;
 use super::client::Served;
 use super::stub::Stub;
+use crate::admission::BodyMemory;
 use crate::auth::tenant::issuer::{AUDIENCE, ISSUER, Key, claims, jwks, with};
 use crate::gateway::embedded::Finished;
-use crate::net::body::budget::BodyMemory;
 
 /// A status, header lines and a body.
 type Reply = (u16, &'static str, &'static str);

@@ -64,12 +64,13 @@ impl Sender {
     pub(super) async fn handshake(
         socket: GuardedSocket,
         scheme: Scheme,
+        window: Option<u32>,
         permit: impl Send + 'static,
     ) -> Result<Self, h2::Error> {
         let (socket, empty_frames) = EmptyFrames::count(socket);
         let (requests, mut connection) = Builder::new()
             .enable_push(false)
-            .initial_window_size(WINDOW_BYTES)
+            .initial_window_size(window.unwrap_or(WINDOW_BYTES))
             .initial_connection_window_size(WINDOW_BYTES)
             .data_frame_budget(SMALL_FRAME_BUDGET)
             .max_header_list_size(HEAD_BYTES_MAX as u32)

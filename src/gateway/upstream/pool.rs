@@ -31,12 +31,13 @@ use super::{ConnectError, Upstream};
 use crate::config::process::upstream::UpstreamTimeouts;
 use crate::gateway::headers::elements;
 use crate::net::listener::Tunnel;
+use crate::net::read_buffers;
 use crate::net::resolver::reuse_deadline;
 use crate::net::tls::Socket;
 use crate::service::backend::BootClock;
 
-/// Maximum idle connections: one for each execution slot. Requests leave the cluster in batches, so
-/// a smaller pool would close and reopen connections just when the gateway is busiest.
+/// Maximum idle connections. Requests leave the cluster in batches, so a smaller pool would
+/// close and reopen connections just when the gateway is busiest.
 const IDLE_MAX: usize = 2048;
 
 /// How many of the newest idle connections [`Pool::remove_closed`] checks.
@@ -136,6 +137,10 @@ impl Pool {
         }
     }
 
+    pub(super) fn open_sockets(&self) -> usize {
+        self.sockets_max - self.sockets.available_permits()
+    }
+
     /// Whether more than half of the sockets are free.
     pub(super) fn has_spare_sockets(&self) -> bool {
         self.sockets.available_permits() > self.sockets_max.div_ceil(2)
@@ -218,7 +223,9 @@ impl Pool {
         };
         let (wire, watch) = GuardedSocket::new(socket, version, self.clock.clone());
         let socket = Arc::new(permit);
-        let sender = Sender::handshake(wire, version, replica.scheme(), Arc::clone(&socket));
+        let window = read_buffers::unread_bytes_max(self.open_sockets());
+        let sender =
+            Sender::handshake(wire, version, replica.scheme(), window, Arc::clone(&socket));
         // A connection that closes in silence shows nothing: the server may be starting.
         let sender = sender.await.map_err(|error| match watch.server_version() {
             Some(found) if found != version => ConnectError::WrongVersion(version),

@@ -8,7 +8,7 @@ use http::Version;
 use http::uri::Scheme;
 use rustls::AlertDescription::NoApplicationProtocol;
 use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
@@ -22,6 +22,7 @@ use super::pool::Pool;
 use super::rewrite::Rewrite;
 use super::version::Versions;
 use crate::config::process::upstream::UpstreamSettings;
+use crate::net::read_buffers;
 use crate::net::resolver::Host;
 use crate::net::tls::{Socket, server_name};
 
@@ -78,7 +79,10 @@ impl Replica {
         let addresses = &self.host.addresses().await?;
         let attempt = |index: usize| async move {
             let permit = pool.socket_permit(deadline).await?;
-            let socket = TcpStream::connect(addresses[index]).await?;
+            let address = addresses[index];
+            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            read_buffers::limit_socket(&socket, pool.open_sockets())?;
+            let socket = socket.connect(address).await?;
             socket.set_nodelay(true)?;
             enable_probes(&socket)?;
             let Some((connector, name)) = &self.tls else {

@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::frames::{OutgoingFrames, server_version};
-use crate::net::short_reads;
+use crate::net::read_buffers;
 use crate::net::tls::Socket;
 use crate::service::backend::BootClock;
 
@@ -186,7 +186,7 @@ impl AsyncRead for GuardedSocket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        let read = short_reads::poll_read(&mut self.socket, cx, buffer);
+        let read = read_buffers::poll_read(&mut self.socket, cx, buffer);
         // hyper reads immediately before it takes a request, and returns the request on an error.
         if read.is_pending() && !self.watch.touched() && self.is_closed() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));

@@ -45,15 +45,17 @@ pub(super) enum Fault {
 }
 
 impl Sender {
-    /// `permit` is held until the socket closes.
+    /// `window` replaces the flow control window of HTTP/2. `permit` is held
+    /// until the socket closes.
     pub(super) async fn handshake(
         socket: GuardedSocket,
         version: Version,
         scheme: Scheme,
+        window: Option<u32>,
         permit: Arc<OwnedSemaphorePermit>,
     ) -> Result<Self, axum::Error> {
         if version == Version::HTTP_2 {
-            let sender = http2::Sender::handshake(socket, scheme, permit).await;
+            let sender = http2::Sender::handshake(socket, scheme, window, permit).await;
             return sender.map(Self::Http2).map_err(axum::Error::new);
         }
         let (requests, connection) = http1::Builder::new()

@@ -1,5 +1,6 @@
 //! Buffers request bodies.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -8,7 +9,7 @@ use http_body::Frame;
 use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout_at};
 
-use crate::net::body::budget::Reservation;
+use crate::admission::{BodyMemory, BodyReader, Reservation};
 use crate::net::body::decompress::TooLarge;
 use crate::net::listener::BodyFault;
 use crate::problem::{Code, Problem};
@@ -19,6 +20,9 @@ const GRACE: Duration = Duration::from_secs(120);
 
 /// Allows an average of 1 kB/s.
 const TIME_PER_BYTE: Duration = Duration::from_millis(1);
+
+/// How long a worker's outcome waits for memory. The worker then sends it again, which costs more.
+const OUTCOME_WAIT: Duration = Duration::from_secs(10);
 
 /// Buffers a body of at most `limit` bytes. The returned bytes keep their reservation until
 /// dropped.
@@ -35,25 +39,42 @@ pub(crate) async fn read(
     limit: u64,
     reservation: Reservation,
 ) -> Result<Bytes, Problem> {
-    let announced = http_body::Body::size_hint(&body).lower();
-    if announced > limit {
-        return Err(TooLarge { limit }.into());
-    }
-    collect(body, limit, reservation).await
+    collect(body, limit, reservation, BodyReader::default()).await
+}
+
+/// Like [`read`], for a call that may carry the response of finished work. It can use the whole
+/// budget, and waits until the process has the memory to store it.
+pub(crate) async fn read_outcome(
+    body: Body,
+    limit: u64,
+    memory: &BodyMemory,
+) -> Result<Bytes, Problem> {
+    let length = http_body::Body::size_hint(&body).exact();
+    let reader = memory.reader(length, limit, |_| Instant::now() + OUTCOME_WAIT);
+    collect(body, limit, memory.for_in_flight_work(), reader).await
 }
 
 async fn collect(
     mut body: Body,
     limit: u64,
     mut reservation: Reservation,
+    mut reader: BodyReader,
 ) -> Result<Bytes, Problem> {
+    let announced = http_body::Body::size_hint(&body).lower();
+    if announced > limit {
+        return Err(TooLarge { limit }.into());
+    }
+
     // Most bodies are a single frame and need no copy.
     let mut first = Bytes::new();
     let mut rest = Vec::new();
     let length_max = http_body::Body::size_hint(&body).exact().unwrap_or(limit);
     let mut length: u64 = 0;
     let began = Instant::now();
-    while let Some(frame) = next_frame(&mut body, began, length).await? {
+    loop {
+        reader.wait(length).await?;
+        let frame = pin!(next_frame(&mut body, began, length));
+        let Some(frame) = reader.read(frame).await? else { break };
         let Ok(data) = frame.into_data() else { continue };
         length += data.len() as u64;
         if length > limit {
@@ -74,7 +95,9 @@ async fn collect(
             rest.extend_from_slice(&data);
         }
     }
-    Ok(reservation.hold(if rest.is_empty() { first } else { rest.into() }))
+
+    let turn = reader.finish(length).await?;
+    Ok(reservation.with_turn(turn).hold(if rest.is_empty() { first } else { rest.into() }))
 }
 
 /// The next frame of a body of which `length` bytes have been buffered since `began`.
@@ -102,7 +125,6 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::net::body::budget::BodyMemory;
 
     /// A body of unknown length made of `frames`.
     fn frames(frames: Vec<Result<&'static str, std::io::Error>>) -> Body {

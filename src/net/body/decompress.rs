@@ -15,7 +15,7 @@ use http::{HeaderMap, HeaderValue};
 
 use decoders::DecodeError;
 
-use crate::net::body::budget::Reservation;
+use crate::admission::Reservation;
 use crate::problem::{Code, Problem};
 
 mod decoders;

@@ -8,8 +8,8 @@ use bytes::{Bytes, BytesMut};
 use http_body::{Body as _, Frame, SizeHint};
 use tokio::time::Instant;
 
-use super::budget::Reservation;
 use super::buffer::next_frame;
+use crate::admission::Reservation;
 use crate::problem::Problem;
 
 /// Reads a body to its end, or until `find_end` returns a position in the bytes so far. Returns the
@@ -119,7 +119,7 @@ mod tests {
     use http_body_util::{BodyExt, StreamBody};
 
     use super::*;
-    use crate::net::body::budget::BodyMemory;
+    use crate::admission::BodyMemory;
 
     #[tokio::test]
     async fn document_is_found_and_the_body_is_unchanged_however_it_is_split() {

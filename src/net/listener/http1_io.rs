@@ -19,7 +19,7 @@ use super::linger::Drain;
 use super::parse_error::{BareResponse, ErrorWriter, ParseContext};
 use super::probe::{Connection, Probe};
 use super::{Client, HEAD_TIME_MAX, Routes, timed_out};
-use crate::net::short_reads;
+use crate::net::read_buffers;
 
 /// How long a half-closed connection may wait for its response. It is indistinguishable from a
 /// closed one until data is written.
@@ -166,7 +166,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Http1Io<S> {
             return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
         }
         let (before, capacity) = (buf.filled().len(), buf.remaining());
-        let read = short_reads::poll_read(&mut this.stream, cx, buf);
+        let read = read_buffers::poll_read(&mut this.stream, cx, buf);
         match read {
             // hyper would treat a half-close as a disconnect and drop the request.
             Poll::Ready(Ok(()))

@@ -10,6 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use super::detect::HttpVersion;
+use crate::admission::usage::{self, Usage};
 use crate::net::shutdown::{self, Stop};
 
 /// How long a short-lived HTTP/2 connection accepts new streams.
@@ -36,6 +37,19 @@ impl Slots {
     pub(super) fn new(limit: usize) -> Self {
         let keep_alive = Arc::new(Semaphore::new(limit - limit.div_ceil(8)));
         Self { all: Arc::new(Semaphore::new(limit)), keep_alive, limit, warned: None }
+    }
+
+    pub(super) fn open(&self) -> usize {
+        self.limit - self.all.available_permits()
+    }
+
+    /// Shows these connections among the resources of the process.
+    pub(super) fn publish_usage(&self) {
+        let free = Arc::clone(&self.all);
+        let limit = self.limit as u64;
+        usage::publish(move || {
+            vec![Usage::new("connections", limit - free.available_permits() as u64, limit)]
+        });
     }
 
     /// Waits until a slot is free. Only the accept loop takes slots, so it stays free.

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::net::body::budget::BodyMemory;
+use crate::admission::BodyMemory;
 use crate::net::shutdown::{Stopper, channel};
 
 /// Timeout for expected events.

@@ -6,7 +6,7 @@ use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 
 use super::operations;
-use crate::net::body::budget::Reservation;
+use crate::admission::Reservation;
 use crate::net::body::peek;
 use crate::problem::Problem;
 
@@ -57,7 +57,7 @@ mod tests {
     use http_body_util::BodyExt;
 
     use super::*;
-    use crate::net::body::budget::BodyMemory;
+    use crate::admission::BodyMemory;
 
     #[tokio::test]
     async fn first_part_is_found_however_the_body_is_split() {

@@ -4,8 +4,8 @@ use http::{HeaderMap, Method};
 use protocol::fields::JsonPointer;
 
 use super::*;
+use crate::admission::BodyMemory;
 use crate::config::operation::references::REFERENCES_MAX;
-use crate::net::body::budget::BodyMemory;
 use crate::net::body::decompress::Content;
 use crate::service::claim_input::HttpRequest;
 

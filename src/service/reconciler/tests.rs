@@ -11,8 +11,8 @@ use protocol::{Fence, Fingerprint, IdempotencyKey, RecordName, Scope, Timestamp,
 use super::lookup::Lookup;
 use super::targets::Targets;
 use super::values::Values;
+use crate::admission::BodyMemory;
 use crate::config::Policy;
-use crate::net::body::budget::BodyMemory;
 use crate::net::body::decompress::Content;
 use crate::service::claim_input::{ClaimContent, HttpRequest};
 use crate::service::details::{NewDetails, Origin, UpstreamKey};

@@ -13,21 +13,17 @@ pub(crate) const EPHEMERAL_DATA_DIR: &str = "oncegate_data_dir_ephemeral";
 const BUILD_INFO: &str = "oncegate_build_info";
 
 /// Shared with the cluster crate, which describes it and counts its own limits.
-const OVERLOAD: &str = "oncegate_overload_total";
+pub(crate) const OVERLOAD: &str = "oncegate_overload_total";
 
-/// Counts a rejection because the execution slots, or the tenant's share of them, are in use.
-pub(crate) fn executions_exhausted() {
-    counter!(OVERLOAD, "resource" => "executions").increment(1);
-}
+pub(crate) const RESOURCE_USED: &str = "oncegate_resource_used";
+pub(crate) const RESOURCE_LIMIT: &str = "oncegate_resource_limit";
+pub(crate) const HELD_BY_ROUTE: &str = "oncegate_resource_held_by_route";
+pub(crate) const HELD_BY_TENANT: &str = "oncegate_resource_held_by_tenant";
+pub(crate) const UNSTORED_BODIES: &str = "oncegate_gateway_unstored_bodies_total";
 
-/// Counts a rejection because body memory is full.
-pub(crate) fn body_memory_exhausted() {
-    counter!(OVERLOAD, "resource" => "body_memory").increment(1);
-}
-
-/// Counts a rejection because the process is near the memory limit of its cgroup.
-pub(crate) fn memory_limit_reached() {
-    counter!(OVERLOAD, "resource" => "memory_limit").increment(1);
+/// Counts a refusal for lack of `resource`.
+pub(crate) fn count_overload(resource: &'static str) {
+    counter!(OVERLOAD, "resource" => resource).increment(1);
 }
 
 pub(super) fn describe() {
@@ -40,6 +36,8 @@ pub(super) fn describe() {
     describe_counter!(WEBHOOKS, "Webhook delivery attempts, by result");
     describe_counter!(LOG_LINES_DROPPED, "Log lines that stderr did not take");
     counter!(LOG_LINES_DROPPED).increment(0);
+    describe_counter!(UNSTORED_BODIES, "Response bodies that there was no memory to store");
+    counter!(UNSTORED_BODIES).increment(0);
     let commit = crate::telemetry::build::commit();
     gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION"), "commit" => commit).set(1);
     for name in [POLICY_VERSION, POLICY_DEGRADED, FORMER_NAMINGS, FORMER_NAMING_RECORDS] {

@@ -65,6 +65,9 @@ run(async (signIn, [address]) => {
   await press("4");
   await operations(page, press);
   await page.emulateMedia({ colorScheme: "dark" });
+  await press("8");
+  await check(page, "Execution slots");
+  await see(page.getByRole("region", { name: "Storage", exact: true }), "Node 1");
   await press("5");
   await check(page, "Traffic sources");
   await network(page, press);

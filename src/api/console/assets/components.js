@@ -16,6 +16,7 @@ const ICONS = {
   nodes: "M4 4h16v6H4zM4 14h16v6H4zM8 7h.1M8 17h.1",
   log: "M6 3h12v18H6zM9 8h6M9 12h6M9 16h3",
   bulb: "M9 17v-3a6 6 0 1 1 6 0v3zM10 21h4",
+  gauge: "M5 19a9 9 0 1 1 14 0zM12 14l4-5",
   globe: `${CIRCLE}M3 12h18M12 3c-5 5-5 13 0 18c5-5 5-13 0-18`,
   theme: `${CIRCLE}M12 3v18M12 8h8M12 12h9M12 16h8`,
   keyboard: "M3 6h18v12H3zM7 10h.1M12 10h.1M17 10h.1M8 14h8",

@@ -6,7 +6,7 @@ import { find, h } from "./dom.js";
 const DISABLED = "oncegate.shortcuts-disabled";
 
 const HELP = [
-  ["1–7", "Go to a page"],
+  ["1–8", "Go to a page"],
   ["/", "Search all records"],
   ["f", "Filter this page"],
   ["j k", "Next or previous record"],

@@ -12,6 +12,7 @@ import { operationsPage } from "./pages/operations.js";
 import { overviewPage } from "./pages/overview.js";
 import { queuePage } from "./pages/queue.js";
 import { recordPage } from "./pages/record.js";
+import { RESOURCES_PATH, resourcesPage } from "./pages/resources.js";
 import { SEARCH_PATH, searchBox, searchPage } from "./pages/search.js";
 import { requireCredentials, returnFromProvider, signInForm } from "./sign-in.js";
 
@@ -26,6 +27,7 @@ const PAGES = /** @type {const} */ ([
   { path: "#/cluster", title: "Cluster", icon: "nodes", open: clusterPage },
   { path: AUDIT_PATH, title: "Audit log", icon: "log", open: auditPage },
   { path: ADVICE_PATH, title: "Advice", icon: "bulb", open: advicePage },
+  { path: RESOURCES_PATH, title: "Resources", icon: "gauge", open: resourcesPage },
 ]);
 
 /** It is opened by the search box, and has no link of its own. */
@@ -34,7 +36,7 @@ const SEARCH = { path: SEARCH_PATH, title: "Search", open: searchPage };
 const root = /** @type {HTMLElement} */ (find("#app"));
 
 /** The pages about the whole cluster, which an admin who is limited to tenants cannot open. */
-const CLUSTER_PAGES = ["#/", "#/cluster", ADVICE_PATH];
+const CLUSTER_PAGES = ["#/", "#/cluster", ADVICE_PATH, RESOURCES_PATH];
 
 /** @param {AdminIdentity} admin */
 const pagesOf = (admin) => PAGES.filter((it) => !admin.tenants || !CLUSTER_PAGES.includes(it.path));

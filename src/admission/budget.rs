@@ -13,67 +13,60 @@ use axum::response::Response;
 use bytes::Bytes;
 use bytesize::ByteSize;
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use thiserror::Error;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
-use super::headroom::{Headroom, Load};
-use super::intake::Turn;
-use crate::net::fair_share::{FairShares, Share};
+use super::intake::Intake;
+use super::shares::{Excess, FairShares, Share, Weight};
+use super::usage::Usage;
+use super::{BodyReader, Headroom, Holder, NoTurn, Resource, Turn};
 use crate::problem::Problem;
 
 /// Divisor for the share of the budget reserved for in-flight work, so that new requests cannot
 /// starve renewals and completions.
 const IN_FLIGHT_RESERVE: usize = 8;
 
+const NEAR_LIMIT: &str = "the server is near its memory limit";
+
 /// The body memory budget. Clones share it.
 #[derive(Clone, Debug)]
 pub struct BodyMemory {
-    free: Arc<Semaphore>,
-    total: usize,
-    shares: FairShares,
-    /// The tenant that this handle's reservations are charged to.
-    tenant: Option<Arc<str>>,
-    /// `None` without a memory limit.
-    headroom: Option<Arc<Headroom>>,
+    shares: Arc<FairShares>,
+    /// To whom this handle's reservations are charged.
+    holder: Option<Arc<Holder>>,
+    /// `None` if the memory of the whole process is unknown.
+    intake: Option<Arc<Intake>>,
 }
 
 /// Bytes reserved from a [`BodyMemory`], released on drop.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    free: Arc<Semaphore>,
-    taken: Option<OwnedSemaphorePermit>,
-    share: Option<Share>,
+    share: Share,
     /// Bytes of the budget that this reservation must leave free.
     kept_back: usize,
+    _turn: Option<Turn>,
 }
 
-/// The budget, or the tenant's share of it, is exhausted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("body memory limit reached (memory.bodies); retry later")]
-pub(crate) struct MemoryFull;
+/// The budget, or a holder's share of it, is exhausted.
+#[derive(Clone, Debug)]
+pub(crate) struct MemoryFull {
+    excess: Excess,
+    holder: Option<Arc<Holder>>,
+}
 
 impl BodyMemory {
-    /// The default budget: enough for a gateway's maximum concurrent executions at the default
+    /// The budget of a process whose memory is unknown: enough for 2,048 executions at the default
     /// `max_snapshot`, plus the same amount for requests.
     pub const DEFAULT: ByteSize = ByteSize::mib(256);
 
     /// Creates a budget of `total` bytes.
     pub fn new(total: ByteSize) -> Self {
         let total = usize::try_from(total.as_u64()).unwrap_or(usize::MAX);
-        let total = total.min(Semaphore::MAX_PERMITS);
-        Self {
-            free: Arc::new(Semaphore::new(total)),
-            total,
-            shares: FairShares::default(),
-            tenant: None,
-            headroom: None,
-        }
+        Self { shares: FairShares::new(total), holder: None, intake: None }
     }
 
-    /// The same budget, in a process that must stay within `limit` as a whole. Unless it
-    /// `may_refuse` requests for that, it only paces their responses.
-    pub(crate) fn within(self, limit: ByteSize, may_refuse: bool) -> Self {
-        Self { headroom: Some(Arc::new(Headroom::new(limit.as_u64(), may_refuse))), ..self }
+    /// The same budget, in a process that must keep its `headroom` as a whole.
+    pub(crate) fn within(self, headroom: Headroom) -> Self {
+        Self { intake: Some(Intake::new(headroom, Arc::clone(&self.shares))), ..self }
     }
 
     /// Checks that the process can afford a request beside its running `executions`. That request
@@ -83,48 +76,57 @@ impl BodyMemory {
         executions: usize,
         own_bytes: usize,
     ) -> Result<(), Problem> {
-        let Some(headroom) = &self.headroom else { return Ok(()) };
-        let by_tenant = self.tenant.as_ref().map_or(0, |name| self.shares.of(name).tenant_total());
-        let load = Load {
-            executions: executions as u64,
-            reserved: self.taken().saturating_sub(own_bytes) as u64,
-            reserved_by_tenant: by_tenant.saturating_sub(own_bytes) as u64,
-        };
-        if headroom.admits(load) {
+        let Some(intake) = &self.intake else { return Ok(()) };
+        let holder = self.holder.as_deref();
+        let weight =
+            || holder.map_or(Weight::Light, |holder| self.shares.weight(holder, own_bytes));
+
+        if intake.headroom.admits(executions, self.taken().saturating_sub(own_bytes), weight) {
             return Ok(());
         }
-
-        crate::telemetry::metrics::process::memory_limit_reached();
-        Err(Problem::unavailable(
-            "the gateway is near its memory limit; nothing was executed, retry later",
-        ))
+        Err(Resource::MemoryLimit.refuse(holder, NEAR_LIMIT))
     }
 
-    /// Under a memory limit, waits until a response of up to `bytes` may be read.
-    pub(crate) async fn turn(&self, bytes: u64) -> Option<Turn<'_>> {
-        Some(self.headroom.as_ref()?.turn(bytes).await)
+    /// Paces a body that will be stored. It has `length` bytes, or else at most `limit`, and waits
+    /// until a `deadline` that may depend on whether it belongs to a payment.
+    pub(crate) fn reader(
+        &self,
+        length: Option<u64>,
+        limit: u64,
+        deadline: impl FnOnce(bool) -> Instant,
+    ) -> BodyReader {
+        let Some(intake) = &self.intake else { return BodyReader::default() };
+        intake.reader(self.holder.as_deref(), length, limit, deadline)
     }
 
-    /// Notes the size of a buffered response, from which those of running requests are estimated.
-    pub(crate) fn note_response(&self, bytes: usize) {
-        if let Some(headroom) = &self.headroom {
-            headroom.note_response(bytes as u64);
-        }
+    /// The same budget, limited to a holder's fair share.
+    pub(crate) fn for_holder(&self, holder: Arc<Holder>) -> Self {
+        Self { shares: Arc::clone(&self.shares), holder: Some(holder), intake: self.intake.clone() }
     }
 
-    /// The same budget, limited to a tenant's fair share.
-    pub(crate) fn for_tenant(&self, tenant: &Arc<str>) -> Self {
-        Self { tenant: Some(Arc::clone(tenant)), ..self.clone() }
+    /// The same budget, for a tenant's calls to the claims API.
+    pub(crate) fn for_workers(&self, tenant: &Arc<str>) -> Self {
+        self.for_holder(Holder::of_workers(tenant))
     }
 
     /// The same budget, for bodies that are buffered before authentication. They share one limit.
     pub(crate) fn for_unidentified(&self) -> Self {
-        self.for_tenant(&Arc::default())
+        self.for_holder(Holder::unidentified("", false))
+    }
+
+    pub(crate) fn holder(&self) -> Option<&Holder> {
+        self.holder.as_deref()
     }
 
     /// The number of bytes currently reserved.
     pub fn taken(&self) -> usize {
-        self.total.saturating_sub(self.free.available_permits())
+        self.shares.used()
+    }
+
+    /// The use of the budget, and of the process's memory.
+    pub(crate) fn usage(&self) -> Vec<Usage> {
+        let process = self.intake.as_ref().map(|intake| intake.headroom.usage());
+        [self.shares.usage(Resource::BodyMemory)].into_iter().chain(process).collect()
     }
 
     /// Charges the response body to the budget until it is delivered.
@@ -136,12 +138,8 @@ impl BodyMemory {
 
     /// An empty reservation that cannot use the in-flight reserve.
     pub(crate) fn for_new_work(&self) -> Reservation {
-        Reservation {
-            free: Arc::clone(&self.free),
-            taken: None,
-            share: self.tenant.as_ref().map(|tenant| self.shares.of(tenant)),
-            kept_back: self.total / IN_FLIGHT_RESERVE,
-        }
+        let share = self.shares.share(self.holder.as_ref());
+        Reservation { share, kept_back: self.shares.total / IN_FLIGHT_RESERVE, _turn: None }
     }
 
     /// An empty reservation that can use the whole budget.
@@ -153,38 +151,18 @@ impl BodyMemory {
 impl Reservation {
     /// Reserves `bytes` additional bytes.
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), MemoryFull> {
-        if bytes == 0 {
-            return Ok(());
-        }
-        // This check races with other reservations, so the reserve is best effort.
-        let needed = bytes.saturating_add(self.kept_back);
-        let left = self.free.available_permits().checked_sub(needed).ok_or(MemoryFull)?;
-        let permits = u32::try_from(bytes).map_err(|_| MemoryFull)?;
-        let more =
-            Arc::clone(&self.free).try_acquire_many_owned(permits).map_err(|_| MemoryFull)?;
-        if self.share.as_mut().is_some_and(|share| !share.try_grow(bytes, left)) {
-            return Err(MemoryFull);
-        }
-        match &mut self.taken {
-            Some(taken) => taken.merge(more),
-            None => self.taken = Some(more),
-        }
-        Ok(())
+        let grown = self.share.grow(bytes, self.kept_back);
+        grown.map_err(|excess| MemoryFull { excess, holder: self.share.holder.clone() })
     }
 
-    /// Releases everything beyond `bytes`.
-    fn shrink_to(&mut self, bytes: usize) {
-        if let Some(share) = &mut self.share {
-            share.shrink_to(bytes);
-        }
-        if let Some(taken) = &mut self.taken {
-            drop(taken.split(taken.num_permits().saturating_sub(bytes)));
-        }
+    /// Keeps `turn` for as long as the reserved bytes.
+    pub(crate) fn with_turn(self, turn: Option<Turn>) -> Self {
+        Self { _turn: turn, ..self }
     }
 
     /// Attaches the reservation to `bytes`. It is released when the last slice is dropped.
     pub(crate) fn hold(mut self, bytes: Bytes) -> Bytes {
-        self.shrink_to(bytes.len());
+        self.share.shrink_to(bytes.len());
         match bytes.is_empty() {
             true => bytes,
             false => Bytes::from_owner(ReservedBytes { bytes, _reservation: self }),
@@ -198,9 +176,15 @@ impl Reservation {
 }
 
 impl From<MemoryFull> for Problem {
-    fn from(full: MemoryFull) -> Self {
-        crate::telemetry::metrics::process::body_memory_exhausted();
-        Self::unavailable(full.to_string())
+    fn from(MemoryFull { excess, holder }: MemoryFull) -> Self {
+        let reason = format!("body memory limit reached (memory.bodies) for {}", excess.subject());
+        Resource::BodyMemory.refuse(holder.as_deref(), &reason)
+    }
+}
+
+impl From<NoTurn> for Problem {
+    fn from(NoTurn: NoTurn) -> Self {
+        Resource::MemoryLimit.refuse(None, NEAR_LIMIT)
     }
 }
 
@@ -273,10 +257,10 @@ mod tests {
         let memory = BodyMemory::new(ByteSize::b(80));
         let mut new = memory.for_new_work();
         new.grow(70).unwrap();
-        assert_eq!(new.grow(1), Err(MemoryFull));
+        assert!(new.grow(1).is_err());
         let mut in_flight = memory.for_in_flight_work();
         in_flight.grow(10).unwrap();
-        assert_eq!(in_flight.grow(1), Err(MemoryFull));
+        assert!(in_flight.grow(1).is_err());
         drop((new, in_flight));
         assert_eq!(memory.taken(), 0);
     }

@@ -1,0 +1,43 @@
+//! The resources of the edge, and how a refusal for each is reported.
+
+use super::Holder;
+use crate::problem::{BODY_MEMORY, EXECUTIONS, MEMORY_LIMIT, Problem};
+use crate::telemetry::log_limit::LogLimit;
+use crate::telemetry::metrics::process::count_overload;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Resource {
+    Executions,
+    BodyMemory,
+    MemoryLimit,
+}
+
+impl Resource {
+    /// Its label in metrics, and its name in the status.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Executions => "executions",
+            Self::BodyMemory => "body_memory",
+            Self::MemoryLimit => "memory_limit",
+        }
+    }
+
+    /// Counts and logs a refusal, and returns the client's error.
+    pub(super) fn refuse(self, holder: Option<&Holder>, reason: &str) -> Problem {
+        static LOGGED: [LogLimit; 3] = [const { LogLimit::new() }; 3];
+
+        let resource = self.name();
+        count_overload(resource);
+        if LOGGED[self as usize].allows() {
+            let tenant = holder.map(|holder| &*holder.tenant);
+            let operation = holder.map(|holder| &*holder.operation);
+            tracing::warn!(resource, tenant, operation, reason, "refusing requests");
+        }
+
+        Problem::unavailable(format!("{reason}; retry later")).caused_by(match self {
+            Self::Executions => EXECUTIONS,
+            Self::BodyMemory => BODY_MEMORY,
+            Self::MemoryLimit => MEMORY_LIMIT,
+        })
+    }
+}
