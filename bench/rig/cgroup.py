@@ -109,6 +109,12 @@ class Cgroup:
         peak = "memory.peak" if _is_v2(self._memory) else "memory.max_usage_in_bytes"
         return int((self._memory / peak).read_text())
 
+    def socket_bytes(self) -> int:
+        """The buffers of its sockets, which only v2 counts against the limit."""
+        if _is_v2(self._memory):
+            return _field(self._memory / "memory.stat", "sock")
+        return int((self._memory / "memory.kmem.tcp.usage_in_bytes").read_text())
+
     def close(self) -> None:
         for group in self._groups.values():
             group.rmdir()
@@ -124,6 +130,10 @@ class Cgroup:
         (group / ("memory.max" if _is_v2(group) else "memory.limit_in_bytes")).write_text(
             f"{limit}"
         )
+
+        # Version 1 counts sockets only once they have a limit of their own.
+        if not _is_v2(group):
+            (group / "memory.kmem.tcp.limit_in_bytes").write_text(f"{16 * limit}")
 
         # Swap would hide that a process does not fit.
         swap = group / ("memory.swap.max" if _is_v2(group) else "memory.swappiness")

@@ -14,6 +14,7 @@ trap 'rm -rf "$work"' EXIT
 declare -A shortest=(
     [basics]="--seconds 1"
     [cost]="--payments 5 --kills 1 --no-targets"
+    [crowds]="--rows paused"
     [fairness]="--seconds 1 --connections 10"
     [flow]="--seconds 20 clean"
     [footprint]="--keys 100"

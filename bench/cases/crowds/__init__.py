@@ -1,0 +1,1 @@
+"""Crowds of slow requests, and the payments beside them."""
