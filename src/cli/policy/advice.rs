@@ -14,8 +14,12 @@ use crate::service::advice::ledger::Advice;
 use crate::telemetry::text::printable;
 
 /// Traffic cannot show these, and their absence from the list must not reassure anyone.
-const UNSEEN: &str = "Traffic does not show whether a header selects an account, or whether a \
-    proxy's error frees a key.\n`oncegate verify` tests those, with --variant and --run.";
+const UNSEEN: &str = "Traffic does not show whether an unlisted header or cookie selects a user or \
+    an account,\nor whether a proxy's error frees a key. `oncegate verify` tests those, with \
+    --variant and --run.\nOnly you can say which routes move money or issue credentials.";
+
+const MERGE: &str =
+    "A policy has one [[operation]] for each route, so merge the lines for a route.";
 
 #[derive(Debug, Args)]
 pub(super) struct AdviceArgs {
@@ -34,10 +38,14 @@ pub(super) fn list(args: &AdviceArgs) -> Result<(), CliError> {
     if advice.is_empty() {
         println!("No advice: the policy fits the requests that the gateways have seen.");
     }
+    let shares_routes = advice.windows(2).any(|pair| pair[0].route == pair[1].route);
     for AdviceView { route, code, count, last_seen_at, entry } in advice {
         let times = if count == 1 { "once".to_owned() } else { format!("{count} times") };
         let heading = format!("{route}: {code}, seen {times}, last at {last_seen_at}");
         println!("{}", block(&heading, &entry));
+    }
+    if shares_routes {
+        println!("{MERGE}");
     }
     println!("{UNSEEN}");
     Ok(())

@@ -18,8 +18,8 @@ use crate::config::{
 use crate::net::json::{member, string};
 use crate::net::raw_json;
 use crate::problem::{NO_CREDENTIAL, Problem};
-use crate::protocols::Protocol;
 use crate::protocols::effect::OUTCOME;
+use crate::protocols::{Message, Protocol};
 use crate::service::claim_input::ClaimInput;
 
 /// Statuses that find fault with the request itself, so that waiting cannot help.
@@ -79,6 +79,8 @@ impl Advisor {
             let subject = Subject { policy: &self.policy, settings: &self.settings, site };
             let sent = callers::likely_credentials(subject, headers);
             self.note(Symptom::UnlistedCredential { sent }, 0);
+        } else if problem.detail() == Message::UNPROTECTABLE {
+            self.note(Symptom::KeyedBatch, 0);
         }
     }
 

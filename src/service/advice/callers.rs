@@ -9,13 +9,15 @@ use super::Subject;
 use super::headers::{NAME_BYTES_MAX, is_credential, is_forgery_token, mentions};
 use super::lines::{defaults, list, quoted};
 use crate::auth::tenant::cookies;
-use crate::config::{CredentialSource, Field, ForwardTenant, Policy, Source};
+use crate::config::{CredentialSource, Field, ForwardTenant, Policy, Rotation, Source};
 
 /// Parts of the names of cookies that hold a session.
 const SESSION_WORDS: [&str; 7] = ["auth", "jwt", "logged", "login", "sess", "sid", "token"];
 
 /// How many of a stranger's headers and cookies are named.
-const LIKELY_MAX: usize = 3;
+const LIKELY_MAX: usize = 8;
+
+pub(super) const ALL_COOKIES: &str = "header:cookie";
 
 /// Leaves it to the API to judge a request with these headers.
 pub(super) fn admit(subject: Subject<'_>, headers: &HeaderMap) -> String {
@@ -35,11 +37,23 @@ pub(super) fn admit_guests(subject: Subject<'_>) -> String {
     subject.operation(&format!("tenant = {}", quoted(tenant(subject))))
 }
 
-/// Adds to `from`, and leaves the mode of authentication as it is.
-pub(super) fn extend_from(policy: &Policy, added: &[String]) -> String {
+/// Adds [`likely_credentials`] to `from`, and leaves the mode of authentication as it is. `None` if
+/// no line is certain to tell the callers apart, and to recognize their retries.
+pub(super) fn extend_from(policy: &Policy, sent: &[String]) -> Option<String> {
+    let is_cookie = |name: &&String| name.starts_with("cookie:");
+    let has_all_cookies = sent.iter().any(|name| name == ALL_COOKIES);
+    let may_lack_headers = sent.iter().filter(|name| !is_cookie(name)).count() >= LIKELY_MAX;
+
+    // With stable credentials, a retry in which any of them has changed would run again.
+    let is_stable = policy.auth_options.rotation() == Some(Rotation::Stable);
+    if may_lack_headers || (is_stable && (has_all_cookies || sent.len() > 1)) {
+        return None;
+    }
+
     let mode = if policy.auth_options.forward.is_some() { "forward" } else { "passthrough" };
+    let added = sent.iter().filter(|name| !(has_all_cookies && is_cookie(name)));
     let from = list(listed(policy).iter().chain(added));
-    format!("[auth.{mode}]    # keep its other settings\nfrom = {from}")
+    Some(format!("[auth.{mode}]    # keep its other settings\nfrom = {from}"))
 }
 
 /// The entries of `from`.
@@ -47,23 +61,23 @@ pub(super) fn listed(policy: &Policy) -> Vec<String> {
     policy.auth_options.delegated_sources().iter().map(source_name).collect()
 }
 
-/// The entries that `from` probably lacks for a request. A browser sends many other cookies, so
-/// those count only if nothing else looks like a credential.
+/// The entries that `from` may lack for a request. No name proves which of several cookies holds
+/// the session, and a wrong guess would give one user another's response. So the list then has
+/// [`ALL_COOKIES`], and the single cookies are only hints.
 pub(super) fn likely_credentials(subject: Subject<'_>, headers: &HeaderMap) -> Vec<String> {
-    let is_telling = |source: &CredentialSource| match source {
-        CredentialSource::Cookie(name) => mentions(name, &SESSION_WORDS),
-        CredentialSource::Header(_) | CredentialSource::AllCookies => true,
-    };
-    let mut sources = credentials(subject, headers);
-    if sources.iter().any(is_telling) {
-        sources.retain(is_telling);
-    }
+    let names = BTreeSet::from_iter(credentials(subject, headers).iter().map(source_name));
+    let (mut cookies, mut likely): (Vec<_>, Vec<_>) =
+        names.into_iter().partition(|name| name.starts_with("cookie:"));
 
-    let names = BTreeSet::from_iter(sources.iter().map(source_name));
     let is_plain = |name: &String| {
         name.len() <= NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic())
     };
-    names.into_iter().filter(is_plain).take(LIKELY_MAX).collect()
+    if cookies.len() > 1 || !cookies.iter().all(is_plain) {
+        likely.push(ALL_COOKIES.to_owned());
+    }
+
+    cookies.sort_by_key(|name| !mentions(name, &SESSION_WORDS));
+    likely.into_iter().chain(cookies).filter(is_plain).take(LIKELY_MAX).collect()
 }
 
 /// Keeps a request with the `other` headers from getting the response to one with the `first`.
@@ -155,7 +169,7 @@ fn source_name(source: &CredentialSource) -> String {
     match source {
         CredentialSource::Header(name) => format!("header:{name}"),
         CredentialSource::Cookie(name) => format!("cookie:{name}"),
-        CredentialSource::AllCookies => "header:cookie".to_owned(),
+        CredentialSource::AllCookies => ALL_COOKIES.to_owned(),
     }
 }
 

@@ -40,6 +40,7 @@ pub(super) fn entry(subject: Subject<'_>, symptom: &Symptom, tally: &Tally) -> O
         Symptom::LargeResponse => large_response(subject, tally.measure),
         Symptom::OversizedResponse => oversized_response(subject),
         Symptom::JsonRpcId => json_rpc_id(subject),
+        Symptom::KeyedBatch => keyed_batch(subject),
         Symptom::IgnoredKey => Some(ignored_key(&subject.site.method)),
         Symptom::MisspelledKey { header } => misspelled_key(subject, header),
         Symptom::UnlistedCredential { sent } => unlisted_credential(subject, sent),
@@ -199,8 +200,8 @@ fn oversized_response(subject: Subject<'_>) -> Option<Entry> {
     Some(Entry {
         symptom: format!("A response had over {SNAPSHOT_MAX}, which no setting can store."),
         cost: NO_REPLAY.into(),
-        remedy: "Let the API send a Location from which clients can fetch the result. That error \
-            repeats the header."
+        remedy: "Let the API send a Location from which clients can fetch the result. A retry \
+            gets that Location with its 409."
             .into(),
         lines: None,
         condition: "If no retry on this route needs its body, max_snapshot = \"0B\" ends this \
@@ -222,8 +223,20 @@ fn json_rpc_id(subject: Subject<'_>) -> Option<Entry> {
             .into(),
         lines: Some(subject.operation("profile = \"json-rpc\"")),
         condition: "That is safe if the route serves only JSON-RPC, and each new call has a new \
-            key. A batch with a key is then refused."
+            key. A batch with a key then gets 400, so check that no client sends one."
             .into(),
+    })
+}
+
+fn keyed_batch(subject: Subject<'_>) -> Option<Entry> {
+    (subject.settings.protocol == Protocol::JsonRpc).then(|| Entry {
+        symptom: "A key came with a batch, or with another body that is no JSON-RPC call.".into(),
+        cost: "It gets 400, and never reaches the API.".into(),
+        remedy: "Let clients send each call by itself, with its own key. To protect a batch as \
+            a whole, remove the route's \"profile\"."
+            .into(),
+        lines: None,
+        condition: "Without the profile, a retry must repeat the IDs of its calls.".into(),
     })
 }
 
@@ -270,20 +283,33 @@ fn unlisted_credential(subject: Subject<'_>, sent: &[String]) -> Option<Entry> {
         return None;
     }
     let lines = if sent.is_empty() {
-        callers::admit_guests(subject)
+        Some(callers::admit_guests(subject))
     } else {
         callers::extend_from(subject.policy, sent)
     };
+
+    let mut symptom = "A request with a key had none of the credentials in \"from\".".to_owned();
+    if sent.len() > 1 {
+        let names = sent.iter().filter(|name| *name != callers::ALL_COOKIES);
+        symptom += &format!(" Among what it had were {}.", list(names));
+    }
+
+    let mut condition = "Anyone can send such a request, so check that it came from a client of \
+        yours. \"from\" must list all that identifies a caller, and guests' keys must be random."
+        .to_owned();
+    if lines.as_ref().is_some_and(|lines| lines.contains(callers::ALL_COOKIES)) {
+        condition += " \"header:cookie\" stands for all cookies, so a retry can get 422 if one has \
+            changed. Replace it with the session's cookie if you know which that is.";
+    }
+
     Some(Entry {
-        symptom: "A request with a key had none of the credentials in \"from\".".into(),
+        symptom,
         cost: "It gets 401, and never reaches the API.".into(),
         remedy: "To admit it, list its header or cookie there, or give its operation a \"tenant\" \
             if it serves guests or takes a credential in the query or the body."
             .into(),
-        lines: Some(lines),
-        condition: "Anyone can send such a request, so check that it came from a client of yours. \
-            \"from\" must list all that identifies a caller, and guests' keys must be random."
-            .into(),
+        lines,
+        condition,
     })
 }
 

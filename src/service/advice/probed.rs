@@ -45,7 +45,10 @@ pub(crate) fn replayed(subject: Subject<'_>, first: &HeaderMap, other: &HeaderMa
         cost: "It was reported as done, and never ran.".into(),
         remedy: "Make the policy tell the two apart.".into(),
         lines: Some(callers::separate(subject, first, other)),
-        condition: "That is safe if a retry sends the same values in these headers.".into(),
+        condition:
+            "That is safe if a retry sends the same values in these headers. One that adds, \
+            drops or changes a header of \"scope_by\" runs again."
+                .into(),
     }
 }
 

@@ -74,7 +74,7 @@ fn masked(path: &str) -> String {
     let mut masked = String::new();
     let mut parameters = 0;
     for segment in normalize_path(path).split('/').skip(1) {
-        let shown = if segment.is_empty() || is_name(segment) {
+        let shown = if matches!(segment, "" | "-" | "_" | "~") || is_name(segment) {
             segment.to_owned()
         } else {
             parameters += 1;
@@ -139,6 +139,7 @@ mod tests {
     fn names_are_kept() {
         for path in [
             "/",
+            "/orders/-/insert",
             "/v1/payment_intents/",
             "/v1beta2/chat/completions",
             "/shop.v1.Orders/CreateOrder",

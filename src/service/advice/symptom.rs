@@ -30,6 +30,8 @@ pub(crate) enum Symptom {
     OversizedResponse,
     /// A retry differed only in the ID of its call.
     JsonRpcId,
+    /// The JSON-RPC profile has refused a body that is no single call.
+    KeyedBatch,
     /// A key came with a method that is never protected.
     IgnoredKey,
     /// A request without a key had a header that looks like one.
@@ -54,6 +56,7 @@ impl Symptom {
             }
             Self::LargeResponse | Self::OversizedResponse => "large-response",
             Self::JsonRpcId => "json-rpc-id",
+            Self::KeyedBatch => "keyed-batch",
             Self::IgnoredKey => "ignored-key",
             Self::MisspelledKey { .. } => "misspelled-key",
             Self::UnlistedCredential { .. } => "unlisted-credential",

@@ -49,6 +49,25 @@ fn lines_are_valid_and_end_their_advice() {
 }
 
 #[test]
+fn advice_never_guesses_which_cookie_holds_the_session() {
+    let lines = |credentials: &str, cookies: &str| {
+        let head = "[auth.passthrough]\ntenant = 'app'\n";
+        let policy = policy(&format!("{head}credentials = '{credentials}'"));
+        let site = &site(&policy, "/orders");
+        let subject = Subject { policy: &policy, settings: site.settings(&policy).unwrap(), site };
+        let headers = [(http::header::COOKIE, cookies.parse().unwrap())].into_iter().collect();
+        let sent = callers::likely_credentials(subject, &headers);
+        seen(&policy, Symptom::UnlistedCredential { sent }, 0).advice(&policy).remove(0).entry.lines
+    };
+
+    assert!(lines("rotating", "actor=1; csrftoken=2").unwrap().ends_with(r#""cookie:actor"]"#));
+    for cookies in ["_fbp=1; _ga=1; _gid=1; actor=1", "_trackerSession=1; actor=1"] {
+        assert!(lines("rotating", cookies).unwrap().ends_with(r#""header:cookie"]"#), "{cookies}");
+        assert_eq!(lines("stable", cookies), None);
+    }
+}
+
+#[test]
 fn listed_route_is_found_again_by_its_pattern() {
     for route in ["/orders/{order}/pay", "/orders/7/pay", "/{*rest}"] {
         let listed = format!("[[operation]]\nmatch = 'POST {route}'\nmoney = true");

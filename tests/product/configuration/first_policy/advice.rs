@@ -169,6 +169,14 @@ fn cluster_lists_advice_whose_lines_cure_it() {
             assert_eq!(response.json(), json!({ "id": id, "result": [7] }));
         }
         assert_eq!(api.executions("rpc"), 1);
+
+        // The cure has a cost of its own, which must not pass for a policy that fits.
+        let batch = call(gateway, "/rpc", "batch", json!([rpc(1, 5), rpc(2, 6)])).await;
+        assert_eq!(batch.status, 400);
+        until("the batch gets advice", async || {
+            listed(&cluster).await.iter().any(|advice| advice["code"] == "keyed-batch")
+        })
+        .await;
     });
 }
 
