@@ -208,7 +208,17 @@ impl StatusReporter {
         let was_just_ready = last_ready.get(&id).is_some_and(|(former, at)| {
             clock::now() < *at + HANDOVER_MAX && (*former == own || connected.contains(former))
         });
-        obstacle.filter(|_| !(is_between_leaders && was_just_ready))
+        drop(last_ready);
+
+        let is_handover = is_between_leaders && was_just_ready;
+        obstacle.filter(|_| !(is_handover && self.reaches_majority(id, connected)))
+    }
+
+    fn reaches_majority(&self, id: ShardId, connected: &[NodeId]) -> bool {
+        let is_reached = |node: &&NodeId| **node == self.router.own() || connected.contains(node);
+        self.router.metadata().shards.get(usize::from(id.0)).is_some_and(|placement| {
+            2 * placement.replicas.iter().filter(is_reached).count() > placement.replicas.len()
+        })
     }
 
     fn leader_obstacle(
