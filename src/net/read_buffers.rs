@@ -13,6 +13,7 @@ use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use socket2::SockRef;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -23,13 +24,17 @@ const READ_BYTES_MAX: usize = (16 << 10) - 1;
 /// From this limit on, every connection can afford large buffers.
 const LARGE_BUFFERS_FROM: u64 = 4 << 30;
 
-/// The first connections get this receive buffer, up to a sixteenth of the limit. It keeps a
-/// distant peer fast while memory is plentiful.
-const ROOMY_BYTES: u64 = 256 << 10;
+/// A new connection's receive buffer is this part of the limit, divided by the open connections.
+/// That keeps a distant peer fast while few are open, and sums to an eighth of the limit.
+const ROOMY_PARTS: u64 = 32;
+const ROOMY_BYTES_MAX: u64 = 256 << 10;
 
-/// The others get this part of the limit, and no less than `CROWDED_BYTES_MIN`.
+/// In a crowd, each still gets this part of the limit, and no less than `CROWDED_BYTES_MIN`.
 const CROWDED_PARTS: u64 = 16 << 10;
 const CROWDED_BYTES_MIN: u64 = 16 << 10;
+
+/// The smallest buffer passes 8 KiB in each round trip, which may take 200 ms.
+const DELAY_PER_BYTE: Duration = Duration::from_micros(25);
 
 static LIMIT: AtomicU64 = AtomicU64::new(u64::MAX);
 
@@ -45,9 +50,9 @@ fn small_limit() -> Option<u64> {
 /// How much unread data a new connection may hold beside `open` others, if that is limited.
 pub(crate) fn unread_bytes_max(open: usize) -> Option<u32> {
     let limit = small_limit()?;
-    let is_crowded = open as u64 * ROOMY_BYTES > limit / 16;
+    let roomy = ROOMY_BYTES_MAX.min(limit / ROOMY_PARTS / open.max(1) as u64);
     let crowded = CROWDED_BYTES_MIN.max(limit / CROWDED_PARTS);
-    u32::try_from(if is_crowded { crowded } else { ROOMY_BYTES }).ok()
+    u32::try_from(roomy.max(crowded)).ok()
 }
 
 /// Applies [`unread_bytes_max`] to a socket before it connects, or to a listener's next
@@ -56,6 +61,12 @@ pub(crate) fn limit_socket(socket: &impl AsFd, open: usize) -> io::Result<()> {
     let Some(bytes) = unread_bytes_max(open) else { return Ok(()) };
     // Linux doubles the value, for its own overhead.
     SockRef::from(socket).set_recv_buffer_size(bytes as usize / 2)
+}
+
+/// How long small buffers may have delayed `bytes`. That time is not their sender's fault.
+pub(crate) fn delay_of(bytes: usize) -> Duration {
+    let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+    small_limit().map_or(Duration::ZERO, |_| DELAY_PER_BYTE * bytes)
 }
 
 /// Reads from `stream`, in short pieces if memory is limited.

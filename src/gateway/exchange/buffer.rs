@@ -11,6 +11,7 @@ use crate::admission::{BodyReader, NoTurn, Reservation, Turn};
 use crate::gateway::live_stream::StreamWriter;
 use crate::gateway::store_policy::StorePolicy;
 use crate::gateway::upstream::Reply;
+use crate::net::read_buffers;
 
 /// Minimum wait for a body whose head arrives just before the deadline. A small body follows its
 /// head immediately.
@@ -46,7 +47,11 @@ impl<'a> BodyDeadline<'a> {
     /// The time that a body has waited for memory does not count against the API.
     fn postpone(&mut self, waited: Duration) {
         self.ends = self.ends.max(Instant::now() + waited.min(BUFFER_WAIT_MIN));
-        self.until = self.ends.min(self.until + waited);
+        self.allow(waited);
+    }
+
+    fn allow(&mut self, more: Duration) {
+        self.until = self.ends.min(self.until + more);
     }
 
     /// Called on expiry. Returns whether the deadline is extended, which happens at most once.
@@ -140,6 +145,9 @@ pub(super) async fn buffer(
             bytes.extend_from_slice(&data);
             if let Some(stream) = stream {
                 stream.write(&data);
+            }
+            if let Some(body_deadline) = &mut body_deadline {
+                body_deadline.allow(read_buffers::delay_of(data.len()));
             }
         }
 
