@@ -28,12 +28,20 @@ if [[ $open_files != unlimited ]] && ((open_files < 65536)); then
 fi
 
 if [[ -e secrets ]]; then
+    for file in cluster.secret encryption.key policy.toml ca.pem node{1,2,3}.{pem,key}; do
+        [[ ! -s secrets/$file ]] || continue
+        echo "$PWD/secrets/$file is missing or empty; restore it, or delete secrets if no cluster has used it" >&2
+        exit 1
+    done
     echo "$PWD/secrets is kept, as the volumes need its keys; to start over, delete it and them" >&2
     exit
 fi
 set_default SHARDS 3
-mkdir secrets
-cd secrets
+
+# A failed run must leave nothing that the next one would keep.
+staging=$(mktemp -d "$PWD/secrets.XXXXXX")
+trap 'rm -rf "$staging"' EXIT
+cd "$staging"
 
 for file in cluster.secret encryption.key admin.token api.key; do
     openssl rand -hex 32 >"$file"
@@ -55,3 +63,4 @@ EOF
 
 # Compose mounts secrets with their owner and mode, so the containers read them through your group.
 chmod g+r cluster.secret encryption.key policy.toml ca.pem node?.pem node?.key
+mv "$staging" ../secrets

@@ -37,6 +37,8 @@ def as_user(user, group):
 def set_up():
     """Runs setup.sh as an ordinary user on a host with few open files, and returns the project."""
     shell = ["env", "-C", "deploy", *as_user(OWNER, OWNER), "bash", "-c"]
+    # A run whose openssl fails must leave nothing that the next one keeps.
+    lab.run(*shell, "openssl() { false; }; export -f openssl; ulimit -n 4096; compose/setup.sh; :")
     lab.run(*shell, "ulimit -n 4096 && compose/setup.sh")
     compose = ["docker-compose", f"--file={DIRECTORY}/compose.yaml", "--profile=admin"]
     return json.loads(lab.run(*compose, "config", "--format=json"))
