@@ -12,7 +12,7 @@ use super::{Host, SECRET};
 use crate::support::http::Order;
 use crate::support::policy::policy;
 use crate::support::upstream::{Upstream, whole};
-use crate::support::{fresh_key, run, until};
+use crate::support::{fresh_key, run, run_within, until};
 
 const SKIP: &str = "memory-limit: the machine has no memory cgroup that the test may divide";
 
@@ -99,13 +99,15 @@ fn node_behind_a_stuck_api_refuses_what_would_exceed_its_limit() {
 #[ignore = "needs root and a memory cgroup"]
 fn node_stores_large_responses_that_all_arrive_at_once() {
     let Some(cgroup) = Cgroup::with_limit("160M") else { return skip() };
-    run(async {
+    // An unoptimized build needs about a minute of processor time to encrypt and replay these.
+    run_within(Duration::from_secs(600), async {
         let upstream = Upstream::start().await;
         let body = bytes::Bytes::from_iter((0..1_040_000).map(|_| rand::random()));
         upstream.on("/orders", move |_, _| http::Response::new(whole(body.clone())));
 
         let mut host = Host::new(&upstream);
-        let rules = policy(&["a"], "[defaults]\nmax_snapshot = \"1MiB\"\n");
+        let timeouts = "lease = '1m'\nanswer_within = '5m'\nmax_execution = '5m'\n";
+        let rules = policy(&["a"], &format!("[defaults]\nmax_snapshot = '1MiB'\n{timeouts}"));
         fs::write(host.path("policy.toml"), rules).unwrap();
         host.set("ONCEGATE_SECRET", SECRET);
         host.set("ONCEGATE_POLICY", "policy.toml");
