@@ -88,6 +88,6 @@ ROWS = {
     "stuck": Row(SMALL_NODE, stuck(56), 1000),
     "stuck-briefly": Row(SMALL_NODE, stuck(5), 1000),
     "stuck-large": Row(SMALL_NODE, stuck(3, 200, Kind("/reports", 1_000_000)), 80),
-    "follower": Row(replace(NODE, nodes=3, limits={3: SMALL}), stuck(8, 4000), 4000),
+    "follower": Row(replace(NODE, nodes=3, limits={3: SMALL}), stuck(10), 1400),
     "workers": Row(TWO_TENANTS, workers),
 }

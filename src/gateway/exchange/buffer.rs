@@ -17,6 +17,9 @@ use crate::net::read_buffers;
 /// head immediately.
 const BUFFER_WAIT_MIN: Duration = Duration::from_millis(250);
 
+/// A timer that is this late shows a saturated gateway, in which a body may have arrived unread.
+const SATURATED_LAG: Duration = Duration::from_millis(100);
+
 pub(super) enum BufferOutcome {
     Whole(Bytes, Option<Turn>),
     /// The buffered prefix, and whether the remainder can still be read.
@@ -54,8 +57,15 @@ impl<'a> BodyDeadline<'a> {
         self.until = self.ends.min(self.until + more);
     }
 
-    /// Called on expiry. Returns whether the deadline is extended, which happens at most once.
+    /// Called on expiry. Returns whether the deadline is extended.
     fn goes_on(&mut self) -> bool {
+        let lag = self.until.elapsed();
+        if lag >= SATURATED_LAG && self.until < self.ends {
+            // The next frame takes a pass of the connection's task, and one of this task.
+            self.allow(3 * lag);
+            return true;
+        }
+
         let goes_on = self.until < self.ends && self.waiting.is_over();
         self.is_over = true;
         self.until = self.ends;
@@ -163,4 +173,21 @@ pub(super) async fn buffer(
         Ok(turn) => BufferOutcome::Whole(beyond.reservation.hold(bytes.freeze()), turn),
         Err(NoTurn) => BufferOutcome::Unaffordable(bytes.freeze(), false),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_gateways_own_lag_extends_a_clients_wait() {
+        let (_client, waiting) = ClientPresence::new();
+        let wait = Duration::from_secs(5);
+        let mut deadline = BodyDeadline::new(&waiting, Some(wait), Instant::now() + 12 * wait);
+
+        tokio::time::sleep(wait + Duration::from_secs(1)).await;
+        assert!(deadline.goes_on());
+        tokio::time::sleep_until(deadline.until).await;
+        assert!(!deadline.goes_on());
+    }
 }
