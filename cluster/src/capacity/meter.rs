@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn space_that_a_compaction_borrows_is_not_missing() {
-        let (mut meter, mut reading) = (Meter::default(), stored(75 * GB));
+        let mut meter = Meter::default();
+        let mut reading = stored(75 * GB);
         meter.measure(reading, Instant::now());
 
         reading.free_bytes -= 18 * GB;
@@ -142,7 +143,8 @@ mod tests {
 
     #[test]
     fn growth_is_net_and_refusals_age() {
-        let (mut meter, start) = (Meter::default(), Instant::now());
+        let mut meter = Meter::default();
+        let start = Instant::now();
         let mut measure = |minutes: u32, bytes, refusals| {
             let at = start + HOUR / 60 * minutes;
             let report = meter.measure(Reading { refusals, ..stored(bytes) }, at);

@@ -208,7 +208,8 @@ mod tests {
 
     /// Polls a link ten times a second. Returns each change of its state, with the second.
     fn changes(seconds: u64, round_trip_ms: impl Fn(u64) -> Option<u64>) -> Vec<(u64, Link)> {
-        let (mut meter, start) = (Meter::default(), Instant::now());
+        let mut meter = Meter::default();
+        let start = Instant::now();
         let mut states = Vec::from_iter((0..seconds * 10).map(|tenth| {
             let (now, sample) = (start + Duration::from_millis(tenth * 100), round_trip_ms(tenth));
             if let Some(sample) = sample {

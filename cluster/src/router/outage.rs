@@ -33,7 +33,7 @@ const OUTAGE_MIN: Duration = Duration::from_secs(3);
 /// Lets a holder reconnect, wait out a request and a pause between retries, and commit.
 const GRACE: Duration = Duration::from_secs(15);
 
-/// What the client is told to wait.
+/// How long the client should wait before it retries.
 const RETRY_AFTER: Millis = Millis::from_secs(2);
 
 /// When one replica has seen its shard commit.
@@ -193,7 +193,8 @@ mod tests {
     /// The start and the end of the outage at second `now`, for a shard that was available at the
     /// seconds in `seen`.
     fn outage(seen: impl Iterator<Item = u64>, now: u64) -> Option<(Option<u64>, u64)> {
-        let (mut availability, zero) = (Availability::default(), Instant::now());
+        let mut availability = Availability::default();
+        let zero = Instant::now();
         seen.for_each(|second| availability.observe(zero + Duration::from_secs(second)));
 
         let outage = availability.recent_outage(zero + Duration::from_secs(now))?;

@@ -47,7 +47,8 @@ fn tenant_line(tenant: &TenantStorageView) -> String {
         (false, false) => format!("quota {limits}"),
     };
 
-    let (name, size) = (printable(&tenant.tenant), ByteSize::b(tenant.bytes));
+    let name = printable(&tenant.tenant);
+    let size = ByteSize::b(tenant.bytes);
     format!("storage of tenant {name}: {} keys, {size} uncompressed; {quota}\n", tenant.keys)
 }
 
