@@ -31,7 +31,7 @@ git -C "$root" ls-files -z --cached --others --exclude-standard |
 (cd "$tree" && rm -rf "${released[@]}")
 git -C "$root" archive "$release" "${released[@]}" | tar -x -C "$tree"
 # Tests compare the libraries' SQL with this page, so it belongs to the libraries.
-cp "$root/docs/reference/journal.md" "$tree/docs/reference"
+cp "$root/sdk/docs/contract.md" "$tree/docs/reference/journal.md"
 # The libraries' own unit tests need today's vectors. A file that has only grown keeps the release's cases.
 git -C "$root" diff --numstat --no-renames "$release" -- sdk/tests/vectors | awk '$2 == 0 { print $3 }' |
     tar -c -C "$root" --files-from - | tar -x -C "$tree"

@@ -38,7 +38,7 @@ for shell in bash zsh fish; do
 done
 scripts/ci/manual.sh "$stage/files/manual" >&2
 
-contents=(LICENSE ./*.md docs deploy)
+contents=(LICENSE ./*.md docs sdk/docs deploy)
 if [[ -e .git ]]; then
     # Only tracked files: deploy/ may contain generated secrets.
     git ls-files -z -- "${contents[@]}" | xargs -0 cp --parents -t "$stage/files"

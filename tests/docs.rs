@@ -41,7 +41,8 @@ fn files(dir: impl AsRef<Path>, extension: &str) -> Vec<PathBuf> {
 
 fn pages() -> Vec<PathBuf> {
     let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"];
-    files("docs", "md").into_iter().chain(top.map(|name| root().join(name))).collect()
+    let manual = [files("docs", "md"), files("sdk/docs", "md")].concat();
+    manual.into_iter().chain(top.map(|name| root().join(name))).collect()
 }
 
 /// A Rust file without comment lines and its inline test module.
@@ -111,6 +112,23 @@ fn links_and_anchors_resolve() {
     assert!(broken.is_empty(), "broken links: {broken:#?}");
 }
 
+/// Released binaries, alert rules and libraries cannot follow a page that moves.
+#[test]
+fn released_links_resolve() {
+    let redirects = read("scripts/ci/manual/book.toml");
+    for link in read("tests/manual/released-links.txt").lines() {
+        let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+        let headings = anchors(Path::new(file));
+        assert!(anchor.is_empty() || headings.contains(anchor), "no such heading: {link}");
+
+        // The site has no page for a signpost.
+        if headings.contains("moved") {
+            let address = file.trim_start_matches("docs").replace(".md", ".html");
+            assert!(redirects.contains(&format!("\n\"{address}\" = ")), "no redirect: {link}");
+        }
+    }
+}
+
 #[test]
 fn repository_paths_exist() {
     let dirs = ["src/", "cluster/", "protocol/", "jepsen/", "tests/", "scripts/", "docs/"];
@@ -134,6 +152,9 @@ fn index_links_every_page() {
     let text = prose(&index);
     let linked: Vec<_> = between(&text, "](", ")").map(|link| index.with_file_name(link)).collect();
     for page in files("docs", "md") {
+        if read(&page).starts_with("# Moved\n") {
+            continue;
+        }
         assert!(page == index || linked.contains(&page), "not in the index: {}", page.display());
     }
 }
@@ -304,7 +325,7 @@ fn default_policy_accepts_the_callers_of_dev() {
 /// The README's sample uses the default directory, whose responses would be replayed.
 #[test]
 fn examples_with_an_upstream_have_their_own_data_directory() {
-    let text = read("README.md") + &read("docs/quickstart.md");
+    let text = read("README.md") + &read("docs/journal/tutorial.md");
     let commands: Vec<_> = text.lines().filter(|line| line.contains("dev --upstream")).collect();
     let directories: BTreeSet<_> =
         commands.iter().filter_map(|line| Some(line.split_once("--data-dir ")?.1)).collect();
@@ -313,7 +334,7 @@ fn examples_with_an_upstream_have_their_own_data_directory() {
 
 #[test]
 fn payment_guide_shows_the_policy_of_the_examples() {
-    let guide = read("docs/guides/payments.md");
+    let guide = read("docs/journal/payments.md");
     let shown = between(&guide, "# policy.toml\n", "```").next().unwrap();
     assert_eq!(shown, read("examples/payments/policy.toml"));
 }

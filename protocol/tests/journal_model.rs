@@ -2,7 +2,7 @@
 //!
 //! One key is used for up to two requests. Their attempts stall and wake at any point, and one
 //! that never wakes has crashed. The shards and the marker rule are the production code. The
-//! handler specifies `docs/reference/journal.md`.
+//! handler specifies `sdk/docs/contract.md`.
 
 #[path = "journal_model/cluster.rs"]
 mod cluster;

@@ -3,7 +3,7 @@
 //! A checkout reads its basket, writes an order and charges for it, all in one transaction. Three
 //! attempts stall, wake, fail and die at any point. The basket may change or sell out between them.
 //! The application may swallow the call's error, and may end the transaction by itself. The
-//! database lets such a commit succeed, as MySQL does. `docs/reference/journal.md` has the rules.
+//! database lets such a commit succeed, as MySQL does. `sdk/docs/contract.md` has the rules.
 
 use stateright::{Checker, Model, Property};
 

@@ -38,7 +38,7 @@ quickstart() { # TARGET
         binary+=.sh
         chmod +x "$binary"
     fi
-    scripts/ci/test-manual.sh "$binary" -k 'test_sessions and quickstart'
+    scripts/ci/test-manual.sh "$binary" -k 'test_sessions and tutorial'
 }
 
 for target; do

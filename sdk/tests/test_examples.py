@@ -181,7 +181,7 @@ def fail_over(shop: Shop, standby: str, folder: Path) -> None:
 
 def find_lost_payments(settings: dict[str, str], folder: Path) -> set[str]:
     """Runs the manual's commands, and returns the orders that they list."""
-    manual = (HERE.parents[1] / "docs/operations/journals.md").read_text()
+    manual = (HERE.parents[1] / "docs/journal/production.md").read_text()
     section = manual.partition("### Find payments that lost their rows")[2]
     commands = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[0]
 

@@ -68,7 +68,7 @@ def pay(app, entry, payment, headers=None, **run):
     ],
 )
 def test_statements_are_those_of_the_contract(source):
-    contract = (HERE / "../../docs/reference/journal.md").read_text()
+    contract = (HERE / "../../sdk/docs/contract.md").read_text()
     blocks = re.findall(r"```sql\n(?:-- \w+\n)?(.*?)```", contract, re.DOTALL)
     statements = [" ".join(text.split()) for block in blocks for text in block.split(";")]
     code = " ".join((HERE.parent / source).read_text().split())

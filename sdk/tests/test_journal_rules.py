@@ -1,4 +1,4 @@
-"""The rules of docs/reference/journal.md, for every client. The tests play the gateway."""
+"""The rules of sdk/docs/contract.md, for every client. The tests play the gateway."""
 
 import itertools
 import statistics

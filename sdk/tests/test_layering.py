@@ -1,4 +1,4 @@
-"""The floors of the four journals, as docs/internals/libraries.md describes them.
+"""The floors of the four journals, as sdk/docs/libraries.md describes them.
 
 This reads only source files: `pytest --noconftest sdk/tests/test_layering.py` needs no build.
 """
@@ -118,7 +118,8 @@ def test_no_guide_or_example_gives_a_step_a_rule_that_copies_errors() -> None:
     root = SDK.parent
     examples = [*root.glob("examples/*/*.py"), *root.glob("examples/*/*.ts")]
     code = {path: path.read_text() for path in examples}
-    for page in [*root.glob("docs/*.md"), *root.glob("docs/guides/*.md")]:
+    folders = ["docs", "docs/guides", "docs/journal", "sdk/docs"]
+    for page in (it for folder in folders for it in (root / folder).glob("*.md")):
         code[page] = "".join(re.findall(r"```.*?```", page.read_text(), re.DOTALL))
 
     # A worker's `run` has an option of the same name, and keeps no journal.

@@ -48,7 +48,7 @@ def start(stack: ExitStack, command: list[Any], **options: Any) -> None:
 
 @pytest.fixture(params=["required", "always"] if EXHAUSTIVE else ["required"])
 def customer(request: pytest.FixtureRequest, url: str, tmp_path: Path) -> Iterator[Customer]:
-    guide = (ROOT / "docs/guides/checkouts.md").read_text()
+    guide = (ROOT / "docs/journal/checkouts.md").read_text()
     [policy] = re.findall(r"```toml\n(.*?)```", guide, re.DOTALL)
     policy = policy.replace('wait = "25s"', 'answer_within = "3s"')
     (tmp_path / "policy.toml").write_text(policy.replace('"required"', f'"{request.param}"'))

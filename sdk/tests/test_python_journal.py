@@ -27,7 +27,7 @@ INSERT = "INSERT INTO payments VALUES (1)"
 
 
 def test_the_published_statements_are_the_ones_that_run():
-    page = (ROOT / "docs/reference/journal.md").read_text()
+    page = (ROOT / "sdk/docs/contract.md").read_text()
     published = dict(re.findall(r"```sql\n-- (\w+)\n(.*?)```", page, re.DOTALL))
     assert _sql.STATEMENTS.keys() - published.keys() == {
         "now",

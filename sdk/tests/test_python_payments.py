@@ -83,11 +83,13 @@ def test_the_example_finishes_without_its_clients() -> None:
     assert (output.count("outcome-pending"), output.count("Charges: 1. Rows: 1.")) == (2, 4)
 
 
-@pytest.mark.parametrize("guide", ["resume.md", "checkouts.md"])
+@pytest.mark.parametrize(
+    "guide", ["docs/journal/resume.md", "docs/journal/checkouts.md", "sdk/docs/frameworks.md"]
+)
 def test_the_guide_shows_code_that_runs(guide: str) -> None:
     sources = [EXAMPLE / "app.py", *HERE.glob("test_python_*.py"), *HERE.glob("django_*.py")]
     code = " ".join(word for it in sources for word in it.read_text().split())
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides" / guide).read_text(), re.S)
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / guide).read_text(), re.S)
     parts = [" ".join(part.split()) for it in blocks for part in it.split("\n\n")]
     assert parts and [it for it in parts if it not in code] == []
 

@@ -146,7 +146,7 @@ def test_the_readme_shows_the_code_of_the_example() -> None:
 
 
 def test_the_guide_shows_the_code_of_the_example() -> None:
-    guide = (EXAMPLES.parent / "docs/guides/resume.md").read_text()
+    guide = (EXAMPLES.parent / "sdk/docs/frameworks.md").read_text()
     (block,) = re.findall(r"```ts\n(.*?)```", guide, re.DOTALL)
     source = (EXAMPLES / "express/app.ts").read_text()
     assert [it for it in re.split(r"\n\n| *// …\n", block) if it not in source] == []

@@ -1,4 +1,4 @@
-//! The journal of `docs/reference/journal.md`, with a map in place of its two tables.
+//! The journal of `sdk/docs/contract.md`, with a map in place of its two tables.
 //!
 //! It sees only the `Idempotency-Journal` header, so wrong values there repeat an effect. Nothing
 //! expires within a run.

@@ -95,7 +95,7 @@ fn blocked(journal: &Journal) -> &'static str {
     remedy(&journal.steps, journal.is_lost)
 }
 
-/// The remedy for each `reason` of a report in `docs/reference/journal.md`.
+/// The remedy for each `reason` of a report in `sdk/docs/contract.md`.
 fn remedy(steps: &Steps, is_lost: bool) -> &'static str {
     if steps.decision.iter().any(|decision| decision.status == DecisionStatus::LibraryTooOld) {
         return "The application's library is too old for decisions. Upgrade it, and resume.";
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn every_documented_reason_for_blocking_has_a_remedy() {
-        let contract = include_str!("../../../docs/reference/journal.md");
+        let contract = include_str!("../../../sdk/docs/contract.md");
         let (_, table) = contract.split_once("| `reason` | The attempt was blocked").unwrap();
         let rows = table.lines().skip(2).map_while(|row| row.split('|').nth(1));
         let reasons = Vec::from_iter(rows.flat_map(|cell| cell.split('`').skip(1).step_by(2)));

@@ -21,7 +21,7 @@ use crate::support::policy::policy;
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
 
-const GUIDE: &str = include_str!("../../../docs/guides/outside-providers.md");
+const GUIDE: &str = include_str!("../../../docs/guides/recipes.md");
 
 struct Authority {
     issuer: Issuer<'static, KeyPair>,

@@ -133,7 +133,7 @@ fn every_unfinished_record_has_an_actor_that_agrees_with_decide() {
     }
 
     // The manual's table has exactly the reasons that occur.
-    let page = include_str!("../../../../docs/guides/unfinished.md");
+    let page = include_str!("../../../../docs/journal/unfinished.md");
     let rows = page.lines().filter(|line| line.starts_with("| `"));
     let cells =
         rows.map(|row| Vec::from_iter(row.split('|').map(|cell| cell.trim_matches([' ', '`']))));

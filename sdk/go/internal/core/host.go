@@ -1,4 +1,4 @@
-// Package core implements the journal contract, which docs/reference/journal.md explains. It
+// Package core implements the journal contract, which sdk/docs/contract.md explains. It
 // depends only on the standard library, and asks its [Host] about everything else.
 //
 // The package oncegate documents the names that it wraps.

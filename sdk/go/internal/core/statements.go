@@ -80,7 +80,7 @@ ALTER TABLE oncegate_steps ADD COLUMN error text;
 ALTER TABLE oncegate_steps ADD COLUMN parent varchar(128);
 ALTER TABLE oncegate_steps ADD COLUMN payload varchar(64);`
 
-// The statements of the journal contract, which docs/reference/journal.md explains.
+// The statements of the journal contract, which sdk/docs/contract.md explains.
 const (
 	sqlCreate statement = `
 INSERT INTO oncegate_journals

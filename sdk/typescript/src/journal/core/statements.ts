@@ -1,4 +1,4 @@
-/** The statements of the journal contract, which docs/reference/journal.md explains. */
+/** The statements of the journal contract, which sdk/docs/contract.md explains. */
 
 /** Creates the tables in PostgreSQL. Add it to your migrations, or call `createTables`. */
 export const SCHEMA: string = `

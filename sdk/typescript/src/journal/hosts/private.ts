@@ -1,6 +1,6 @@
 /**
  * Reports that another library has changed a private part on which a host relies.
- * docs/internals/libraries.md lists those parts.
+ * sdk/docs/libraries.md lists those parts.
  */
 
 import { warn } from "../core/errors.js";

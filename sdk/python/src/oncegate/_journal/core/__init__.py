@@ -1,1 +1,1 @@
-"""The rules of docs/reference/journal.md. `host.py` has what they ask of other libraries."""
+"""The rules of sdk/docs/contract.md. `host.py` has what they ask of other libraries."""

@@ -1,4 +1,4 @@
-"""The statements of docs/reference/journal.md, as PostgreSQL spells them."""
+"""The statements of sdk/docs/contract.md, as PostgreSQL spells them."""
 
 STATEMENTS = {
     "create": """

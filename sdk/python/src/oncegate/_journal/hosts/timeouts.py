@@ -1,4 +1,4 @@
-"""The timeouts of docs/reference/journal.md, after which a call may still have taken effect."""
+"""The timeouts of sdk/docs/contract.md, after which a call may still have taken effect."""
 
 import re
 from contextlib import suppress

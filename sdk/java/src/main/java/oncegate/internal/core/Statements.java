@@ -1,6 +1,6 @@
 package oncegate.internal.core;
 
-/** The statements of the journal contract, which docs/reference/journal.md explains. */
+/** The statements of the journal contract, which sdk/docs/contract.md explains. */
 public final class Statements {
   public static final String SCHEMA = """
       CREATE TABLE IF NOT EXISTS oncegate_journals (
