@@ -147,6 +147,8 @@ class Servers(ExitStack):
             command += " --mysqlx=0 --skip-name-resolve"
         else:
             command = f"/usr/sbin/mariadbd --no-defaults --datadir={directory} --socket=socket"
+            subprocess.run(["mkdir", ".tmp"], check=True, **options)
+            command += f" --tmpdir={directory}/.tmp"
             command += " --bind-address=127.0.0.1 --skip-grant-tables --innodb-log-file-size=8M"
             command += f" --skip-name-resolve --innodb-flush-log-at-trx-commit={self._is_durable:d}"
         port = _free_port()

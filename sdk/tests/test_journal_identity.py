@@ -1,9 +1,13 @@
 """The identities of PostgreSQL, Aurora and MariaDB, and the pins of 0.6.0, for every client."""
 
-from contextlib import closing
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import pymysql
 import pytest
 from databases import Relay, Servers, connect, query
 from harness import wait_for
@@ -161,6 +165,52 @@ def test_mariadb_has_one_identity_after_maintenance(
 
         query(database, "OPTIMIZE TABLE oncegate_database")
         RequiredRequest(app, control, "always").repin().finish()
+
+
+@contextmanager
+def unwritable(directory: Path) -> Iterator[None]:
+    directory.chmod(0o500)
+    try:
+        yield
+    finally:
+        directory.chmod(0o700)
+
+
+@contextmanager
+def full(directory: Path) -> Iterator[None]:
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64k", "none", directory], check=True)
+    try:
+        (directory / "filler").write_bytes(bytes(64 << 10))
+        yield
+    finally:
+        subprocess.run(["umount", "--lazy", directory], check=True)
+
+
+@pytest.mark.parametrize("variant", [f"{it}-mariadb" for it in ON_MARIADB])
+def test_mariadb_serves_and_checks_pins_without_temporary_files(
+    variant: str, other_servers: Servers, control: Control
+) -> None:
+    database = create_database(other_servers, variant)
+    [(directory,)] = query(database, "SELECT @@tmpdir")
+
+    with closing(Application(variant, database, control)) as app:
+        app.database = database
+        # Only root can mount.
+        for fault in (unwritable, full) if os.geteuid() == 0 else (unwritable,):
+            begun = RequiredRequest(app, control, "always").repin()
+            proceed = begun.hold("sent:charge")
+
+            with fault(Path(directory)):
+                with pytest.raises(pymysql.DatabaseError, match="Errcode"):
+                    query(database, "SELECT create_time FROM information_schema.partitions")
+                begun.assert_paid_once(database, proceed())
+                RequiredRequest(app, control, "always").repin().finish()
+
+                # The pin of a server with the same dump differs only in its last part.
+                foreign = RequiredRequest(app, control, "always")
+                foreign.pin = f"{begun.pin.rpartition('-')[0]}-{'0' * 16}"
+                assert foreign.send() == begun.marked("wrong-database")
+                assert foreign.calls == []
 
 
 @pytest.mark.parametrize("variant", ["threads-sqlalchemy-postgresql", "typescript", "go", "java"])

@@ -5,6 +5,7 @@ package core
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -35,6 +36,23 @@ const (
 )
 
 var timelineRefusal = regexp.MustCompile(`wal_level must be set to|not supported for Aurora`)
+
+// temporaryFileError matches MariaDB's errors for a temporary file that it cannot create or write.
+// They undo a statement, but not its transaction.
+var temporaryFileError = regexp.MustCompile(`^Error (1|3|1021)\b.*(\(temporary\)|#sql)`)
+
+// withEitherView sends a statement. If MariaDB lacks the temporary file that the view "partitions"
+// needs, the statement reads the same identity from the view "tables".
+func withEitherView(text string, send func(text string) error) error {
+	const view = "information_schema.partitions"
+	err := send(text)
+	for cause := err; cause != nil; cause = errors.Unwrap(cause) {
+		if temporaryFileError.MatchString(cause.Error()) && strings.Contains(text, view) {
+			return send(strings.ReplaceAll(text, view, "information_schema.tables"))
+		}
+	}
+	return err
+}
 
 func identityQuery(expression string) string {
 	return "(SELECT " + expression + " FROM oncegate_database WHERE id = 1)"

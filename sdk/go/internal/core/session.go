@@ -64,7 +64,11 @@ func (db session) run(ctx context.Context, s statement, values Object) (int64, e
 		return 0, err
 	}
 	text, arguments := db.bind(d, s, values)
-	result, err := db.on.ExecContext(ctx, text, arguments...)
+	var result sql.Result
+	err = withEitherView(text, func(text string) (err error) {
+		result, err = db.on.ExecContext(ctx, text, arguments...)
+		return err
+	})
 	if err != nil {
 		return 0, databaseError(err)
 	}
@@ -86,17 +90,19 @@ func (db session) each(
 		return err
 	}
 	text, arguments := db.bind(d, s, values)
-	rows, err := db.on.QueryContext(ctx, text, arguments...)
-	if err != nil {
-		return databaseError(err)
-	}
-	defer rows.Close()
-	for ; rows.Next(); visit() {
-		if err := rows.Scan(into...); err != nil {
-			return databaseError(err)
+	return databaseError(withEitherView(text, func(text string) error {
+		rows, err := db.on.QueryContext(ctx, text, arguments...)
+		if err != nil {
+			return err
 		}
-	}
-	return databaseError(rows.Err())
+		defer rows.Close()
+		for ; rows.Next(); visit() {
+			if err := rows.Scan(into...); err != nil {
+				return err
+			}
+		}
+		return rows.Err()
+	}))
 }
 
 // scan leaves its target unchanged if there is no row.

@@ -2,15 +2,21 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { type Adapter, type Batching, batchings, type Result } from "./adapter.js";
+import { type Adapter, type Batching, batchings, type Result, type Statement } from "./adapter.js";
 import { outsideSteps } from "./context.js";
 import { bind, type Dialect, migrationAdvice, orFailing, sharedDatabase } from "./dialect.js";
 import { JournalError } from "./errors.js";
 import { newId } from "./header.js";
 import type { Answer, Host } from "./host.js";
-import { refusesTimeline } from "./identity.js";
+import { refusesTimeline, withoutTemporaryFile } from "./identity.js";
 import { inMysqlSession } from "./mysql.js";
-import { isDefinite, isDivisionByZero, isMissingColumn, isMissingTable } from "./sqlstate.js";
+import {
+  isDefinite,
+  isDivisionByZero,
+  isMissingColumn,
+  isMissingTable,
+  lacksTemporaryFile,
+} from "./sqlstate.js";
 import * as sql from "./statements.js";
 import type { TransactionOptions } from "./step.js";
 import { Watchdog } from "./watchdog.js";
@@ -309,10 +315,19 @@ export class Database<C> {
 
   async #query(statement: string, values?: object, transaction?: C): Promise<Result> {
     try {
-      const bound = bind(this.dialect, statement, values);
-      return await this.adapter.query(bound.text, bound.values, transaction);
+      return await this.#send(bind(this.dialect, statement, values), transaction);
     } catch (cause) {
       throw this.#failed(cause);
+    }
+  }
+
+  async #send({ text, values }: Statement, transaction?: C): Promise<Result> {
+    try {
+      return await this.adapter.query(text, values, transaction);
+    } catch (error) {
+      const substitute = withoutTemporaryFile(text);
+      if (substitute === text || !lacksTemporaryFile(this.host, error)) throw error;
+      return this.adapter.query(substitute, values, transaction);
     }
   }
 

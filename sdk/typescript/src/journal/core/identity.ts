@@ -60,6 +60,11 @@ export function refusesTimeline(error: unknown): boolean {
   return error instanceof Error && TIMELINE_REFUSAL.test(error.message);
 }
 
+/** MariaDB's view `tables` gives the same identity. Unlike `partitions`, it needs no file. */
+export function withoutTemporaryFile(text: string): string {
+  return text.replaceAll("information_schema.partitions", "information_schema.tables");
+}
+
 function isOfOlderMariadb(own: Pinned): boolean {
   return partsOf(own) === 3 && !own.movable;
 }

@@ -18,6 +18,13 @@ export function isDivisionByZero(host: Host, error: unknown): boolean {
   return hasCode(host, error, /^22012$/);
 }
 
+/** Whether MariaDB cannot write a temporary file. That undoes a statement, but nothing more. */
+export function lacksTemporaryFile(host: Host, error: unknown): boolean {
+  const namesOne = (cause: object): boolean =>
+    cause instanceof Error && /\(temporary\)|#sql/.test(cause.message);
+  return hasCode(host, error, /^(1|3|1021)$/) && host.causesOf(error).some(namesOne);
+}
+
 /** Whether the database has rolled the transaction back in favour of another. */
 export function isConflict(host: Host, error: unknown): boolean {
   return hasCode(host, error, /^(40001|40P01|1213)$/);

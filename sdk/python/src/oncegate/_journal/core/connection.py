@@ -16,6 +16,7 @@ from weakref import WeakValueDictionary
 
 from .dialects import Dialect, translate
 from .host import Change, Writes
+from .mariadb import without_temporary_file
 
 T = TypeVar("T")
 
@@ -38,7 +39,14 @@ class Connection(ABC):
     """
 
     async def run(self, statement: str, values: Mapping[str, object]) -> Result:
-        return await self.send(*self.bind(statement, values))
+        text, arguments = self.bind(statement, values)
+        try:
+            return await self.send(text, arguments)
+        except Exception as error:
+            substitute = without_temporary_file(text, error)
+            if substitute is None:
+                raise
+        return await self.send(substitute, arguments)
 
     def bind(self, statement: str, values: Mapping[str, object]) -> tuple[str, tuple[object, ...]]:
         text, names = translate(statement, self.dialect, self.placeholder)

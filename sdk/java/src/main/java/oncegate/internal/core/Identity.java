@@ -4,6 +4,7 @@ import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.regex.Pattern;
 
 /**
@@ -38,6 +39,10 @@ final class Identity {
   private static final Pattern TIMELINE_REFUSAL =
       Pattern.compile("wal_level must be set to|not supported for Aurora");
 
+  /** MariaDB cannot create a file, cannot write it, or finds its disk full. */
+  private static final Set<Integer> FILE_ERRORS = Set.of(1, 3, 1021);
+  private static final Pattern TEMPORARY_FILE = Pattern.compile("\\(temporary\\)|#sql");
+
   /** An identity, with the database's row for a journal key. The digest is null without one. */
   record Location(String identity, long since, String digest) {}
 
@@ -56,6 +61,17 @@ final class Identity {
   /** Recognizes Aurora PostgreSQL. Its failover loses no commit, so it needs no timeline. */
   static boolean refusesTimeline(Failure error) {
     return TIMELINE_REFUSAL.matcher(error.getMessage()).find();
+  }
+
+  /** Such an error of MariaDB undoes its statement, but not the transaction. */
+  static boolean lacksTemporaryFile(SQLException error) {
+    return FILE_ERRORS.contains(error.getErrorCode())
+        && TEMPORARY_FILE.matcher(String.valueOf(error.getMessage())).find();
+  }
+
+  /** The view "tables" gives the same identity. Unlike "partitions", it needs no file. */
+  static String withoutTemporaryFile(String text) {
+    return text.replace("information_schema.partitions", "information_schema.tables");
   }
 
   static String inShortForm(String statement) {

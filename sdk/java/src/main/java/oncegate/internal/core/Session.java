@@ -106,11 +106,24 @@ public record Session(Connection connection) {
       throws SQLException {
     boolean hasShortPin = values.get(PIN) instanceof Pin pin && pin.isShort(isMySql());
     Translation texts = Translation.of(statements, values.containsKey(PIN), hasShortPin);
-    PreparedStatement prepared =
-        connection.prepareStatement(isMySql() ? texts.mySql() : texts.postgres());
+    String text = isMySql() ? texts.mySql() : texts.postgres();
+    try {
+      return send(text, texts.names(), values);
+    } catch (SQLException error) {
+      String substitute = Identity.withoutTemporaryFile(text);
+      if (substitute.equals(text) || !Identity.lacksTemporaryFile(error)) {
+        throw error;
+      }
+      return send(substitute, texts.names(), values);
+    }
+  }
+
+  private PreparedStatement send(String text, List<String> names, Map<String, ?> values)
+      throws SQLException {
+    PreparedStatement prepared = connection.prepareStatement(text);
     try {
       int index = 1;
-      for (String name : texts.names()) {
+      for (String name : names) {
         // Only text can be null. Without a type, the driver would first ask the server for it.
         if (values.get(name) == null) {
           prepared.setNull(index++, Types.VARCHAR);
