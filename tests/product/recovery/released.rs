@@ -194,6 +194,12 @@ fn data_directories_of_0_7_0_replay_every_record_and_keep_journals() {
     check_data_directory("df98c4b2-encrypted", 28);
 }
 
+#[test]
+fn data_directories_of_0_8_0_replay_every_record_and_keep_journals() {
+    check_data_directory("5df78445", 178);
+    check_data_directory("5df78445-encrypted", 28);
+}
+
 fn check_data_directory(release: &str, exchanges: usize) {
     run(async {
         let upstream = Upstream::start().await;
@@ -288,6 +294,13 @@ fn backups_of_0_7_0_restore_their_records_and_journals() {
 }
 
 #[test]
+fn backups_of_0_8_0_restore_their_records_and_journals() {
+    check_backup("5df78445", 164);
+    check_backup("5df78445-encrypted", 14);
+    check_backup("5df78445-continuous", 14);
+}
+
+#[test]
 fn continuous_backup_of_0_3_0_is_continued_after_the_upgrade() {
     check_continued_backup("e1cb474d-continuous");
 }
@@ -310,6 +323,11 @@ fn continuous_backup_of_0_6_0_is_continued_after_the_upgrade() {
 #[test]
 fn continuous_backup_of_0_7_0_is_continued_after_the_upgrade() {
     check_continued_backup("df98c4b2-continuous");
+}
+
+#[test]
+fn continuous_backup_of_0_8_0_is_continued_after_the_upgrade() {
+    check_continued_backup("5df78445-continuous");
 }
 
 fn check_continued_backup(release: &str) {
