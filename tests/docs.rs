@@ -1,5 +1,5 @@
-//! Checks the manual against the repository: links resolve, and the reference pages list exactly
-//! the routes, error codes, metrics, commands and settings in the source.
+//! Checks the manual against the repository: its links resolve, and its paths exist.
+//! `scripts/reference.sh --check` compares the reference tables with their sources.
 //!
 //! Uses only the standard library, so plain `rustc --test` runs it without building the workspace.
 
@@ -181,6 +181,8 @@ fn string_value(expression: &str) -> String {
     value.unwrap_or_else(|| panic!("no definition of {expression}")).to_owned()
 }
 
+/// The tables come from the OpenAPI document, so this finds a route that is served but is not in
+/// `ClaimsApi` or `AdminApi`. A router cannot list its routes.
 #[test]
 fn reference_lists_every_route() {
     let methods = ["GET", "POST", "PUT", "PATCH", "DELETE"];
@@ -199,20 +201,7 @@ fn reference_lists_every_route() {
     assert_documented(&routes, &documented.collect());
 }
 
-#[test]
-fn reference_lists_every_error_code() {
-    let code: String = read("src/problem/code.rs").split_whitespace().collect();
-    // Each row of the table starts with the code's name and its status.
-    let codes = code.split("(\"").skip(1).filter_map(|row| {
-        let (name, rest) = row.split_once("\",")?;
-        rest.starts_with(['4', '5']).then(|| name.to_owned())
-    });
-    let page = prose("docs/reference/errors.md");
-    let (_, table) = page.split_once("## Error codes").unwrap();
-    let documented = between(table, "\n| `", "`").skip(1).map(str::to_owned);
-    assert_documented(&codes.collect(), &documented.collect());
-}
-
+/// The tables come from the catalogs, so this finds a metric that a catalog lacks or has outlived.
 #[test]
 fn reference_lists_every_metric() {
     let code = source("src") + &source("cluster/src");
@@ -221,99 +210,6 @@ fn reference_lists_every_metric() {
         .filter(|name| *name != "probe") // A JSON field that `oncegate probe` sends.
         .map(|name| format!("oncegate_{name}"));
     assert_documented(&metrics.collect(), &row_names("metrics.md"));
-}
-
-fn kebab_case(variant: &str) -> String {
-    let mut name = String::new();
-    for c in variant.chars().take_while(char::is_ascii_alphanumeric) {
-        if c.is_ascii_uppercase() && !name.is_empty() {
-            name.push('-');
-        }
-        name.push(c.to_ascii_lowercase());
-    }
-    name
-}
-
-/// The leaf commands under `command`, whose clap arguments are the struct `args`.
-fn commands(code: &str, command: &str, args: &str) -> Names {
-    let body = |item: String| between(code, &item, "\n}").next().unwrap_or_default().to_owned();
-    let fields = body(format!("struct {args} {{"));
-    let Some(field) = between(&fields, "#[command(subcommand)]", ",").next() else {
-        return Names::from([command.to_owned()]);
-    };
-    body(format!("enum {} {{", field.rsplit(' ').next().unwrap()))
-        .lines()
-        .filter_map(|line| line.strip_prefix("    "))
-        .filter(|line| line.starts_with(char::is_uppercase))
-        .flat_map(|variant| {
-            let args = variant.trim_end_matches([')', ',', '>']).rsplit(['(', ':']).next().unwrap();
-            commands(code, &format!("{command} {}", kebab_case(variant)), args)
-        })
-        .collect()
-}
-
-#[test]
-fn reference_lists_every_command() {
-    let rows = row_names("cli.md");
-    let documented = rows.iter().filter(|row| row.starts_with("oncegate ")).map(|usage| {
-        let words = usage.split(' ').take_while(|word| word.starts_with(char::is_lowercase));
-        words.collect::<Vec<_>>().join(" ")
-    });
-    let in_source = commands(&source("src/cli"), "oncegate", "Arguments");
-    assert_documented(&in_source, &documented.collect());
-}
-
-fn is_word(c: char) -> bool {
-    c.is_ascii_alphanumeric() || c == '_'
-}
-
-/// Functions in the configuration parser whose string argument is not the name of a setting.
-const NOT_GETTERS: &str =
-    "Some error host map_or of_file replace sample set starts_with trim_start_matches write_str";
-
-/// The string literal at the start of `code`, if it could be the name of a setting.
-fn leading_name(code: &str) -> Option<&str> {
-    let (name, _) = code.trim_start().strip_prefix('"')?.split_once('"')?;
-    (name.starts_with(char::is_lowercase) && name.chars().all(is_word)).then_some(name)
-}
-
-/// The settings that a file of the parser reads. Their names are passed as `getter("name")` or
-/// `getter(section, "name")`, or are constants within a function.
-fn settings_read_by(code: &str) -> impl Iterator<Item = &str> {
-    let passed = code.match_indices('(').filter_map(|(at, _)| {
-        let function = code[..at].rsplit(|c| !is_word(c)).next()?;
-        let arguments = code[at + 1..].trim_start();
-        let second = arguments.trim_start_matches(|c| is_word(c) || c == '&').strip_prefix(',');
-        let is_getter = !function.is_empty() && !NOT_GETTERS.split(' ').any(|it| it == function);
-        leading_name(second.unwrap_or(arguments)).filter(|_| is_getter)
-    });
-    let constants = between(code, "    const ", ";").filter_map(|it| it.split_once(": &str = "));
-    passed.chain(constants.filter_map(|(_, value)| leading_name(value)))
-}
-
-/// The names in the first column of the "Setting" tables, and those that the operation assigns.
-fn documented_settings() -> Names {
-    let page = read("docs/reference/configuration.md");
-    let (_, reference) = page.split_once("\n## oncegate.toml").unwrap();
-    let rows = between(reference, "\n| Setting |", "\n\n").flat_map(str::lines);
-    let paths = rows.filter_map(|row| row.strip_prefix("| ")?.split('|').next());
-    let in_tables = paths.flat_map(code_spans).flat_map(|path| path.split('.'));
-    let operation = between(reference, "```toml\n[[operation]]", "```").next().unwrap();
-    let assigned = operation.match_indices(" = ").map(|(at, _)| &operation[..at]);
-    let in_operation = assigned.filter_map(|before| before.rsplit(|c| !is_word(c)).next());
-    in_tables.chain(in_operation).chain(["operation"]).map(str::to_owned).collect()
-}
-
-/// Compares names without their tables, so a name that two tables share counts once.
-#[test]
-fn reference_lists_every_setting() {
-    let mut settings = Names::new();
-    for code in files("src/config", "rs").iter().map(production_code) {
-        if code.contains("Section<") {
-            settings.extend(settings_read_by(&code).map(str::to_owned));
-        }
-    }
-    assert_documented(&settings, &documented_settings());
 }
 
 #[test]

@@ -78,6 +78,7 @@ pub mod internal {
     pub use crate::raft::{IndeterminateRecord, RecordLookup, SearchPage};
     pub use crate::router::{COMPLETION_TIMEOUT, ClaimError};
     pub use crate::runtime::memory::{set_memory_limit, total as total_memory};
+    pub use crate::runtime::metric_catalog::MetricCatalog;
 }
 
 /// The log targets of the storage engine, whose warnings and errors operators need to see.

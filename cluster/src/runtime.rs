@@ -5,6 +5,7 @@ pub(crate) mod batcher;
 pub(crate) mod engine;
 pub mod failpoint;
 pub(crate) mod memory;
+pub(crate) mod metric_catalog;
 pub(crate) mod metric_names;
 pub(crate) mod priority;
 pub(crate) mod random;

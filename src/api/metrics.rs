@@ -16,10 +16,10 @@ use super::Api;
 use crate::admission::usage::{self, Holding};
 use crate::net::tls::expiry;
 use crate::service::request_log;
-use crate::telemetry::metrics::cached;
 use crate::telemetry::metrics::process::{
     CERTIFICATE_EXPIRY, HELD_BY_ROUTE, HELD_BY_TENANT, RESOURCE_LIMIT, RESOURCE_USED,
 };
+use crate::telemetry::metrics::{CATALOG, cached};
 
 pub use crate::telemetry::metrics::api::*;
 
@@ -61,8 +61,7 @@ pub(super) fn rendered(metrics: &PrometheusHandle) -> Response {
 /// Bypasses the recorder, which cannot drop the series of a file that is no longer used.
 fn certificate_expiry() -> String {
     let name = CERTIFICATE_EXPIRY;
-    let mut text =
-        gauge_head(name, "When the first of the certificates in use from a file expires");
+    let mut text = gauge_head(name);
     for (file, expires) in expiry::of_files_in_use() {
         let file = sanitize_label_value(&file.to_string_lossy());
         text += &format!("{name}{{file=\"{file}\"}} {}\n", expires.as_secs());
@@ -72,10 +71,10 @@ fn certificate_expiry() -> String {
 
 /// Also bypasses the recorder, so that only the present holders have a series.
 fn resources() -> String {
-    let mut used = gauge_head(RESOURCE_USED, "How much of a resource is in use");
-    let mut limit = gauge_head(RESOURCE_LIMIT, "How much of a resource the process has");
-    let mut routes = gauge_head(HELD_BY_ROUTE, "The routes that hold most of a resource");
-    let mut tenants = gauge_head(HELD_BY_TENANT, "The tenants that hold most of a resource");
+    let mut used = gauge_head(RESOURCE_USED);
+    let mut limit = gauge_head(RESOURCE_LIMIT);
+    let mut routes = gauge_head(HELD_BY_ROUTE);
+    let mut tenants = gauge_head(HELD_BY_TENANT);
 
     let label = |name, value: &str| format!("{name}=\"{}\"", sanitize_label_value(value));
     for usage in usage::current() {
@@ -94,9 +93,9 @@ fn resources() -> String {
     [used, limit, routes, tenants].concat()
 }
 
-fn gauge_head(name: &str, help: &str) -> String {
+fn gauge_head(name: &str) -> String {
     let mut text = String::new();
-    write_help_line(&mut text, name, None, None, help);
+    write_help_line(&mut text, name, None, None, &CATALOG.help(name).unwrap_or_default());
     write_type_line(&mut text, name, None, None, "gauge");
     text
 }

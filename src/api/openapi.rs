@@ -111,26 +111,6 @@ mod console_types;
 mod tests {
     use super::*;
 
-    /// `tests/docs.rs` checks that the reference lists exactly the routes that are served.
-    #[test]
-    fn every_route_is_described() {
-        let reference = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference");
-        let mut routes = BTreeSet::new();
-        for page in std::fs::read_dir(reference).unwrap() {
-            let page = std::fs::read_to_string(page.unwrap().path()).unwrap();
-            let prose: String = page.split("```").step_by(2).collect();
-            let spans = prose.split('`').skip(1).step_by(2).filter(|span| span.contains(" /v1/"));
-            routes.extend(spans.map(|span| span.split('?').next().unwrap().to_owned()));
-        }
-        let mut described = BTreeSet::new();
-        for (path, methods) in members(&mut document()["paths"]) {
-            described
-                .extend(members(methods).map(|(it, _)| format!("{} {path}", it.to_uppercase())));
-        }
-        let different = Vec::from_iter(routes.symmetric_difference(&described));
-        assert!(different.is_empty(), "list these in `ClaimsApi` or `AdminApi`: {different:?}");
-    }
-
     #[test]
     fn every_reference_resolves() {
         let document = document();

@@ -99,8 +99,9 @@ const ANOTHER_REQUEST: &str = "This key was already used with a different reques
     under an earlier credential: check its outcome in the API instead of sending it again.";
 
 /// The explanation of [`Code::KeyMalformed`].
-const NO_KEY: &str = "Send the key in a single header, as visible ASCII without commas or as a \
-    quoted string. Some operations accept only the quoted form.";
+const NO_KEY: &str = "The key is empty, badly quoted or repeated, or has invalid bytes. Send it in \
+    a single header, as visible ASCII without commas or as a quoted string. Some operations accept \
+    only the quoted form.";
 
 /// The explanation of [`Code::OutcomeUnknown`].
 const UNKNOWN: &str = "The request was sent to the upstream, but its outcome is not known yet. \
@@ -113,16 +114,18 @@ const DEFECT: &str = "An internal error occurred in oncegate. Please report it, 
     outcome.";
 
 /// The explanation of [`Code::KeyInProgress`].
-const IN_PROGRESS: &str = "A request with this key is in progress. Retry after the delay in \
-    Retry-After to get its response.";
+const IN_PROGRESS: &str = "A request with this key is in progress, or its outcome is being looked \
+    up. Retry after the delay in Retry-After to get its response.";
 
 /// The explanation of [`Code::ShardUnavailable`].
 const UNAVAILABLE: &str = "The key cannot be processed right now. Retry the request. With the \
-    cause auth-endpoint, the API could not say who the caller is.";
+    cause auth-endpoint, the API could not say who the caller is. Any other cause names what the \
+    server lacks.";
 
 /// The explanation of [`Code::RateLimited`].
 const TOO_MANY_REQUESTS: &str = "The tenant or the caller exceeded a rate limit. Nothing was \
-    executed or stored. Retry after the delay in Retry-After.";
+    executed or stored. Retry after the delay in Retry-After. With the cause auth-endpoint, the \
+    limit is that of the endpoint that identifies the caller.";
 
 /// The explanation of [`Code::QuotaExceeded`].
 const QUOTA: &str = "The tenant reached its quota of keys or stored bytes, so this new key was \
@@ -258,18 +261,21 @@ impl Code {
             Self::KeyMalformed => NO_KEY,
             Self::KeyTooLong => "The key exceeds the operation's key_max. Use a shorter key.",
             Self::InvalidRequest => "The request is malformed. See the error detail.",
-            Self::Unauthenticated => "Send a valid API key or token in Authorization: Bearer.",
+            Self::Unauthenticated => {
+                "The credential is missing or invalid. With the cause no-credential, the request \
+                 has none of the headers or cookies in which the API expects one."
+            }
             Self::Forbidden => "The credential is valid but lacks the required permission.",
             Self::NotFound => "The path does not exist, or the key has no record.",
             Self::MethodNotAllowed => "Use one of the methods listed in the Allow header.",
             Self::BodyTimeout => "The request body timed out. Nothing was executed.",
-            Self::BodyTooLarge => "The body is larger than the configured limit.",
+            Self::BodyTooLarge => "The body exceeds the limit, before or after decompression.",
             Self::TargetTooLong => "The request's target is longer than the limit.",
             Self::HeadTooLarge => "The request's header fields are too many or too large.",
             Self::KeyInProgress => IN_PROGRESS,
             Self::OutcomeIndeterminate => {
                 "The request may or may not have been executed. It will not be executed again \
-                 until an operator resolves the key, or until it expires if the error says so."
+                 until the key is resolved, or until it expires if the error has expires_in_ms."
             }
             Self::ResponseNotReplayable => {
                 "The request was executed, but its response was too large or too slow to store. \
@@ -290,8 +296,8 @@ impl Code {
             Self::OperationMismatch => ANOTHER_OPERATION,
             Self::UpgradeRefused => "Protocol upgrades are not supported.",
             Self::UpstreamUnreachable => {
-                "Nothing was sent to the upstream, so nothing was executed. Retry the request with \
-                 the same key."
+                "The upstream is down or keeps failing. Nothing was sent to it, so nothing was \
+                 executed. Retry the request with the same key."
             }
             Self::OutcomeUnknown | Self::OutcomeUnknownReset => UNKNOWN,
             Self::OutcomePending => {

@@ -186,27 +186,3 @@ fn a_key_that_cannot_be_read_has_its_own_code() {
     let malformed = Problem::from(KeyError::Malformed(Malformed::Empty));
     assert_eq!(malformed.code(), Code::KeyMalformed);
 }
-
-/// Client authors rely on the documented table, so it must match the code.
-#[test]
-fn the_documentation_says_of_every_code_what_it_means() {
-    let page = include_str!("../../docs/reference/errors.md");
-    let (_, table) = page.split_once("## Error codes").unwrap();
-    let rows: Vec<Vec<&str>> = table
-        .lines()
-        .filter(|line| line.starts_with("| `") && !line.starts_with("| `code`"))
-        .map(|line| line.split('|').map(str::trim).collect())
-        .collect();
-    for code in Code::ALL {
-        let name = format!("`{}`", code.name());
-        let again = if code.retryable() { "yes" } else { "no" };
-        let status = code.status().as_u16().to_string();
-        let documented = rows
-            .iter()
-            .filter(|row| row[1] == name && row[2].split(", ").any(|listed| listed == status));
-        let documented: Vec<_> = documented.map(|row| (row[3], row[4])).collect();
-        assert_eq!(documented, [(again, code.executed().as_str())], "{name} {status}");
-    }
-    let listed: usize = rows.iter().map(|row| row[2].split(", ").count()).sum();
-    assert_eq!(listed, Code::ALL.len(), "it lists nothing else");
-}

@@ -7,9 +7,12 @@ pub(crate) mod reconciler;
 
 use std::time::Duration;
 
+use cluster::internal::MetricCatalog;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 
 use super::TelemetryError;
+
+pub(crate) const CATALOG: MetricCatalog = MetricCatalog(include_str!("metrics/catalog.txt"));
 
 /// Histogram buckets in seconds, from the fastest claim to the default `max_execution`.
 pub(crate) const SECONDS: [f64; 14] =
@@ -38,8 +41,8 @@ pub fn metrics() -> Result<PrometheusHandle, TelemetryError> {
     cluster::register_metrics();
     api::describe();
     gateway::describe();
-    reconciler::describe();
-    process::describe();
+    reconciler::register();
+    process::register();
     Ok(handle)
 }
 

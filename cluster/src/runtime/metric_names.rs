@@ -1,7 +1,8 @@
-//! Names and descriptions of the cluster's metrics.
+//! Names of the cluster's metrics.
 
-use metrics::{counter, describe_counter, describe_gauge, describe_histogram};
+use metrics::counter;
 
+use super::metric_catalog::MetricCatalog;
 use crate::types::NodeId;
 
 pub(crate) const INDETERMINATE: &str = "oncegate_indeterminate_records";
@@ -70,58 +71,7 @@ const STRANGER_CAUSES: [&str; 9] = [
 /// Describes the cluster's metrics and creates its counters at zero. Call it after installing the
 /// metrics recorder.
 pub fn register_metrics() {
-    describe_gauge!(INDETERMINATE, "Indeterminate records in the shards that the node leads");
-    describe_gauge!(OLDEST_AGE, "Age of the oldest indeterminate record");
-    describe_gauge!(LEADERS, "Shards that the node leads");
-    describe_gauge!(SHARDS, "Shards in the cluster");
-    describe_gauge!(WITHOUT_QUORUM, "Shards with no reachable leader that has a quorum");
-    describe_gauge!(UNDER_REPLICATED, "Shards with a replica that is unreachable or stalled");
-    describe_gauge!(DRAINING_SHARDS, "Shards that take no new records and still have old ones");
-    describe_gauge!(PEERS, "Other cluster members, by connection state");
-    describe_gauge!(ROUND_TRIP, "Longest round trip of the working links between two regions");
-    describe_gauge!(
-        TROUBLED_LINKS,
-        "Links between nodes that are broken, slow, lossy or recovering"
-    );
-    describe_gauge!(LINK_LOSS, "Highest share of packets resent from one region to another");
-    describe_gauge!(LINK_BACKLOG, "Longest wait of data that is queued from one region to another");
-    describe_gauge!(LEADER_REASONS, "Shards that the node leads, by the reason for their place");
-    describe_gauge!(READY, "1 if the readiness check passes");
-    describe_gauge!(QUARANTINE, "1 while the cluster is in quarantine after a restore");
-    describe_gauge!(LAG, "Committed log entries that a follower lacks");
-    describe_gauge!(COMPACTION_DEBT, "Size of the level-0 tables that await compaction");
-    describe_gauge!(DISK_FREE, "Free space in the data directory");
-    describe_gauge!(DISK_RESERVE, "Free space that the node needs to accept claims");
-    describe_gauge!(STORE_BYTES, "Size of the record store on disk");
-    describe_gauge!(LEVEL0_RUNS, "Highest number of level-0 runs in a shard");
-    describe_counter!(DISK_READS, "Lookups outside the log that memory could not decide");
-    describe_gauge!(SHARD_SHORTFALL, "Shards to add by resharding");
-    describe_gauge!(RECORDS, "Records on the node, by state");
-    describe_gauge!(RECORD_BYTES, "Size of the records as counted for quotas");
-    describe_gauge!(STORAGE_USED, "Disk or memory that the records take");
-    describe_gauge!(STORAGE_LIMIT, "Disk or memory that the records may take");
-    describe_gauge!(STORAGE_USAGE, "Used share of the scarcer of disk and memory for keys");
-    describe_gauge!(STORAGE_GROWTH, "Net growth of the records over up to an hour");
-    describe_gauge!(TENANT_KEYS, "A large tenant's keys in the whole cluster");
-    describe_gauge!(TENANT_BYTES, "Size of a large tenant's records as counted for quotas");
-    describe_gauge!(QUOTA_USAGE, "How near a tenant is to having new keys refused, at 1");
-    describe_counter!(STORAGE_REFUSALS, "Claims refused for a quota or a full disk, by cause");
-    describe_gauge!(ROLLED_BACK, "Replicas excluded after a rollback");
-    describe_gauge!(DIVERGED, "Replicas stopped because they diverged");
-    describe_gauge!(CLOCK_OFFSET, "Wall clock offset from the cluster median");
-    describe_gauge!(CLOCK_STEP, "How far the wall clocks are ahead of cluster time");
-    describe_gauge!(BACKUP_LAG, "How far the continuous backup is behind");
-    describe_gauge!(BACKUP_BYTES, "Size of the continuous backup");
-    describe_counter!(BACKUP_FAILURES, "Rounds of the continuous backup that failed");
-    describe_counter!(TRANSITIONS, "Records that became indeterminate");
-    describe_counter!(OVERLOAD, "Rejections at a limit of this process, by resource");
-    describe_counter!(ROLLBACKS, "Data directory rollbacks detected");
-    describe_counter!(REBUILT, "Damaged replicas that were emptied to be rebuilt from their peers");
-    describe_counter!(CLOCK_JUMPS, "Jumps of the wall clock");
-    describe_counter!(REFUSED, "Rejected peer handshakes");
-    describe_counter!(STRANGERS, "Unauthenticated connections to the peer port");
-    describe_histogram!(WAL_FSYNC, "Latency of write-ahead log syncs");
-    describe_histogram!(ENTRY_COMMANDS, "Commands per log entry");
+    MetricCatalog(include_str!("metric_catalog.txt")).describe();
 
     for name in [TRANSITIONS, ROLLBACKS, REBUILT, CLOCK_JUMPS] {
         counter!(name).increment(0);

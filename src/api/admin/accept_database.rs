@@ -82,6 +82,8 @@ struct Waiting {
 
 /// `POST /v1/admin/records/accept-database`: lets an operation's unfinished requests continue in a
 /// database that may lack their steps.
+///
+/// Repeat the call while the response has `partial: true`.
 #[utoipa::path(
     post, path = "/v1/admin/records/accept-database", operation_id = "accept_database",
     request_body = AcceptDatabaseBody,

@@ -78,7 +78,7 @@ struct Scan<'a> {
     log_ids: Option<Vec<String>>,
 }
 
-/// `GET /v1/admin/audit`: who changed what, when and why.
+/// `GET /v1/admin/audit`: returns the audit log: who changed what, when and why.
 #[utoipa::path(
     get,
     path = "/v1/admin/audit",

@@ -66,6 +66,8 @@ pub(crate) struct AcceptClockResponse {
 }
 
 /// `POST /v1/admin/cluster/accept-clock`: sets cluster time to the wall clocks. Idempotent.
+///
+/// Returns `503` while no majority agrees on the wall time.
 #[utoipa::path(
     post,
     path = "/v1/admin/cluster/accept-clock",

@@ -31,6 +31,8 @@ struct CredentialName {
 }
 
 /// Computes the name of a passthrough credential.
+///
+/// The body has the caller's headers, as in `{"headers":{"Authorization":"Token abc"}}`.
 #[utoipa::path(
     post,
     path = "/v1/admin/credential",

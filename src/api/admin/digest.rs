@@ -31,8 +31,9 @@ struct DigestResponse {
     digest: String,
 }
 
-/// `GET /v1/admin/cluster/digest?shard=`: a digest of the local replica. Replicas with the same
-/// `applied_index` must have the same digest.
+/// `GET /v1/admin/cluster/digest?shard=`: hashes the local replica.
+///
+/// Replicas with the same `applied_index` must have the same digest.
 #[utoipa::path(
     get,
     path = "/v1/admin/cluster/digest",

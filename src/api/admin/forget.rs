@@ -46,8 +46,10 @@ pub(crate) struct ForgetResponse<'a> {
     dry_run: bool,
 }
 
-/// `POST /v1/admin/records/forget`: removes a completed record; the key is free a few seconds
-/// later.
+/// `POST /v1/admin/records/forget`: deletes a completed record, so that its request can execute
+/// again.
+///
+/// For `free_in_ms`, while every replica stops replaying, retries get `503`.
 #[utoipa::path(
     post,
     path = "/v1/admin/records/forget",

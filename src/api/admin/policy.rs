@@ -128,7 +128,7 @@ impl From<Diagnostic> for WarningView {
 static UPLOADS: LazyLock<BodyMemory> =
     LazyLock::new(|| BodyMemory::new(ByteSize::b(POLICY_JSON_BYTES_MAX as u64)));
 
-/// `GET /v1/admin/policy`: the active or an earlier policy, with its version and author.
+/// `GET /v1/admin/policy`: returns the active or an earlier policy, with its version and author.
 #[utoipa::path(
     get,
     path = "/v1/admin/policy",
@@ -159,6 +159,8 @@ fn render_policy(policy: &PolicyDocument, renaming: bool) -> Response {
 }
 
 /// `POST /v1/admin/policy`: applies or checks a policy.
+///
+/// An invalid policy gets `400` with `findings`, and an outdated `base` gets `409`.
 #[utoipa::path(
     post,
     path = "/v1/admin/policy",

@@ -42,7 +42,7 @@ pub(crate) struct AbandonBody {
     pub(crate) reason: Option<String>,
 }
 
-/// `GET /v1/admin/policy/history`: the recent policy versions.
+/// `GET /v1/admin/policy/history`: lists the recent policy versions.
 #[utoipa::path(
     get,
     path = "/v1/admin/policy/history",

@@ -85,6 +85,8 @@ pub(crate) struct ResolveResponse<'a> {
 
 /// `POST /v1/admin/records/resolve`: records the outcome of an indeterminate key, or corrects a
 /// stored one.
+///
+/// A correction keeps the record's expiry.
 #[utoipa::path(
     post,
     path = "/v1/admin/records/resolve",

@@ -41,6 +41,8 @@ pub(crate) struct GroupAtRisk<'a> {
 
 /// `GET /v1/admin/cluster/safe-to-stop?node=`: checks whether a node can be stopped. The default
 /// is the node that serves the request.
+///
+/// The status is `200` whether or not the node is `safe`.
 #[utoipa::path(
     get,
     path = "/v1/admin/cluster/safe-to-stop",

@@ -52,6 +52,8 @@ pub(super) enum Claimed {
 }
 
 /// `POST /v1/claims`: claims a key for an attempt.
+///
+/// Returns `201` with the grant's `fence` and `token`, or `200` with a replay.
 #[utoipa::path(
     post,
     path = "/v1/claims",

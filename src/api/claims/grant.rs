@@ -60,7 +60,7 @@ pub(super) async fn extend_lease(api: &Api, call: Call) -> Result<RenewResponse,
     }
 }
 
-/// `POST /v1/claims/complete`: stores the response.
+/// `POST /v1/claims/complete`: stores a `response`, or `json` with the status 200.
 #[utoipa::path(
     post,
     path = "/v1/claims/complete",
@@ -135,6 +135,8 @@ fn completion(policy: &Policy, body: &[u8]) -> Result<Completion, Problem> {
 }
 
 /// `POST /v1/claims/release`: frees the key because nothing was executed.
+///
+/// The key is not freed if an earlier attempt may have executed.
 #[utoipa::path(
     post,
     path = "/v1/claims/release",
@@ -174,6 +176,8 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
 }
 
 /// `POST /v1/claims/unknown`: reports that the work may have executed.
+///
+/// The key becomes `indeterminate`, or `claimable` with takeover.
 #[utoipa::path(
     post,
     path = "/v1/claims/unknown",
@@ -225,6 +229,8 @@ async fn leave_unknown(
 }
 
 /// `POST /v1/claims/revise`: stores a new revision of the response.
+///
+/// A revision may not have `Content-Location`.
 #[utoipa::path(
     post,
     path = "/v1/claims/revise",

@@ -45,7 +45,9 @@ struct LookupResponse<'a> {
     record: RecordView<'a>,
 }
 
-/// `GET /v1/claims?operation=&key=`: reads the record of a key through the log.
+/// `GET /v1/claims?operation=&key=`: returns a record with its revisions and history, or `404`.
+///
+/// The fields go in the query, with `sub_account` as JSON.
 #[utoipa::path(
     get,
     path = "/v1/claims",

@@ -48,6 +48,9 @@ mod routing;
 const CALLER_BYTES_MAX: usize = 255;
 
 /// `POST /v1/claims/http`: decides an HTTP request as the gateway would.
+///
+/// A `201` is a grant, with a `handle` and the `headers` to set on the request. After a `200` with
+/// `state: "pass"`, call the application unprotected, and add `headers` to its response.
 #[utoipa::path(
     post,
     path = "/v1/claims/http",
@@ -265,6 +268,9 @@ async fn refused(
 }
 
 /// `POST /v1/claims/http/complete`: stores, releases or fails the key as the gateway would.
+///
+/// Omit `response` if the application failed. After `state: "pass"`, send the application's
+/// response with exactly the returned `headers`.
 #[utoipa::path(
     post,
     path = "/v1/claims/http/complete",

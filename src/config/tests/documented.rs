@@ -8,6 +8,22 @@ use crate::auth::tenant::issuer::{Key, jwks};
 
 const PAGE: &str = include_str!("../../../docs/reference/configuration.md");
 
+/// An assignment for each operation setting whose default is a value.
+fn documented_defaults() -> String {
+    let (_, section) = PAGE.split_once("\n## Operation settings").unwrap();
+    let (tables, _) = section.split_once("\n### Downstream systems").unwrap();
+    let assignment = |row: &str| {
+        let mut cells = row.strip_prefix("| ")?.split(" | ");
+        let name = cells.next()?.split('`').nth(1)?;
+        let value = cells.next()?.strip_prefix('`')?.strip_suffix('`')?;
+        Some(format!("{name} = {value}\n"))
+    };
+
+    let assignments: Vec<_> = tables.lines().filter_map(assignment).collect();
+    assert!(assignments.len() > 20, "{assignments:?}");
+    assignments.concat()
+}
+
 #[test]
 fn settings_match_their_reference() {
     let files = PAGE.split("```toml\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
@@ -25,10 +41,13 @@ fn settings_match_their_reference() {
         format!("{:#?}", policy.operations)
     };
     let file = dir.path().join("policy.toml");
+    operations(operation, &file);
+
     let named = operation.split_inclusive('\n').take(3).collect::<String>();
+    let explicit = named.clone() + &documented_defaults();
     for base in ["", shared] {
         let [documented, default] =
-            [operation, &named].map(|it| operations(&format!("{base}\n{it}"), &file));
+            [&explicit, &named].map(|it| operations(&format!("{base}\n{it}"), &file));
         assert_eq!(documented, default, "the documented values are the defaults");
     }
 }

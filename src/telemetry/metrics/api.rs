@@ -1,6 +1,6 @@
-//! Names and descriptions of the listener and claims API metrics.
+//! Names of the listener and claims API metrics.
 
-use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, histogram};
+use metrics::{counter, histogram};
 
 /// Problem responses, by `code`.
 pub const PROBLEMS: &str = "oncegate_problems_total";
@@ -64,26 +64,8 @@ pub const BODY_MEMORY: &str = "oncegate_body_memory_bytes";
 
 /// Registers metric descriptions. Call it after installing the recorder.
 pub fn describe() {
-    describe_counter!(PROBLEMS, "Problem responses, by code");
-    describe_counter!(PROBLEM_CAUSES, "Problem responses that name a cause, by code and cause");
-    describe_counter!(UNPROTECTED_KEYS, "Requests forwarded with a key that had no effect");
-    describe_counter!(OPERATION_REQUESTS, "Requests, by operation and outcome");
-    describe_counter!(MONEY_REQUESTS, "Requests of operations with money, by result");
-    describe_counter!(OPERATION_PROBLEMS, "Problem responses, by operation and code");
-    describe_counter!(JOURNAL_RESPONSES, "Responses of operations that resume, by marker");
-    describe_counter!(KEPT_REJECTIONS, "Retries that met a rejection with effects, by operation");
-    describe_counter!(RESENDS, "Attempts that the gateway began by itself, by operation");
-    describe_counter!(STORED_ERRORS, "5xx responses that retries will replay, by operation");
-    describe_counter!(PANICS, "Handlers that panicked");
-    describe_counter!(TLS_FAILED, "Failed TLS handshakes");
-    describe_counter!(DECRYPTION_FAILURES, "Reads of records that could not be decrypted");
-    describe_counter!(LEFT, "Responses dropped because the client stopped reading");
-    describe_counter!(GRANTED, "Claims granted to clients of the claims API");
-    describe_counter!(REPLAYED, "Claims answered with a stored response");
-    describe_gauge!(HELD_P99, "Recent p99 time from grant to completion without renewal");
-    describe_gauge!(LEASE, "Latest lease requested by a caller that did not renew");
-    describe_gauge!(BODY_MEMORY, Unit::Bytes, "Memory used by buffered bodies");
-    describe_histogram!(CLAIM_SECONDS, Unit::Seconds, "Claim latency in the claims API");
+    super::CATALOG.describe();
+
     // Export zeros so that alerts detect the first increment.
     drop(histogram!(CLAIM_SECONDS));
     for name in [PANICS, DECRYPTION_FAILURES, TLS_FAILED, LEFT, GRANTED, REPLAYED] {

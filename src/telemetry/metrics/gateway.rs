@@ -1,8 +1,6 @@
-//! Names and descriptions of the gateway metrics.
+//! Names of the gateway metrics.
 
-use metrics::{
-    Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
-};
+use metrics::{counter, gauge, histogram};
 
 pub(crate) const STORED_REQUESTS: &str = "oncegate_stored_requests";
 pub(crate) const STORED_AGE: &str = "oncegate_stored_request_oldest_seconds";
@@ -67,36 +65,9 @@ pub(crate) const WEBSOCKETS: &str = "oncegate_gateway_websockets";
 
 /// Registers metric descriptions. Call it after installing the recorder.
 pub fn describe() {
-    describe_gauge!(STORED_REQUESTS, "Stored requests that await an attempt, by operation");
-    describe_gauge!(STORED_AGE, "The age of the oldest such request, by operation");
-    describe_counter!(BACKGROUND_ATTEMPTS, "Attempts of stored requests, by operation and result");
-    describe_counter!(EXECUTED, "Protected requests executed and stored by this gateway");
-    describe_counter!(REPLAYED, "Protected requests answered with a stored response");
-    describe_counter!(RELEASED, "Protected requests that the upstream declared not executed");
-    describe_counter!(PASSED, "Requests forwarded without protection");
-    describe_counter!(ANSWERED_HERE, "Claims served from the local replica");
-    describe_counter!(WAITS, "Duplicates that waited for a request in progress, by result");
-    describe_counter!(SHADOW, "Requests in shadow mode, by predicted verdict");
-    describe_gauge!(EXECUTION_P99, "Recent p99 execution time, by operation");
-    describe_gauge!(EXECUTION_MAX, "Configured max_execution, by operation");
-    describe_gauge!(UPSTREAM_HEALTHY, "Whether an upstream replica is healthy");
-    describe_counter!(UPSTREAM_EJECTIONS, "Ejections of a failing upstream replica");
-    describe_counter!(UPSTREAM_REFUSED_KEYS, "New keys refused while their service was failing");
-    describe_counter!(AUTH_CALLS, "Calls to the auth endpoint, by result");
-    describe_counter!(AUTH_COOKIES, "Responses of the auth endpoint that set a listed cookie");
-    describe_gauge!(WEBSOCKETS, "Open WebSocket tunnels");
+    super::CATALOG.describe();
+
     metrics::gauge!(WEBSOCKETS).increment(0);
-    describe_gauge!(IN_FLIGHT, "Executions in flight");
-    describe_histogram!(
-        UPSTREAM_SECONDS,
-        Unit::Seconds,
-        "Upstream latency of protected requests, by result"
-    );
-    describe_histogram!(
-        CLAIM_SECONDS,
-        Unit::Seconds,
-        "Latency of each claim submission, by whether it received a response"
-    );
     // Export zeros so that alerts detect the first increment.
     for name in [EXECUTED, REPLAYED, RELEASED, PASSED, ANSWERED_HERE, AUTH_COOKIES] {
         counter!(name).increment(0);

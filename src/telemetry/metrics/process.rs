@@ -1,6 +1,6 @@
-//! Names and descriptions of the metrics about the process as a whole.
+//! Names of the metrics about the process as a whole.
 
-use metrics::{counter, describe_counter, describe_gauge, gauge};
+use metrics::{counter, gauge};
 
 pub(crate) const POLICY_VERSION: &str = "oncegate_policy_version";
 pub(crate) const POLICY_DEGRADED: &str = "oncegate_policy_degraded";
@@ -26,17 +26,8 @@ pub(crate) fn count_overload(resource: &'static str) {
     counter!(OVERLOAD, "resource" => resource).increment(1);
 }
 
-pub(super) fn describe() {
-    describe_gauge!(BUILD_INFO, "Always 1; the labels identify the binary");
-    describe_gauge!(POLICY_VERSION, "The policy version that this process has loaded");
-    describe_gauge!(POLICY_DEGRADED, "1 while part of the active policy is unreadable");
-    describe_gauge!(FORMER_NAMINGS, "Former namings that are still draining");
-    describe_gauge!(FORMER_NAMING_RECORDS, "Records under former namings at the last count");
-    describe_gauge!(EPHEMERAL_DATA_DIR, "1 if the data directory is on this kind of storage");
-    describe_counter!(WEBHOOKS, "Webhook delivery attempts, by result");
-    describe_counter!(LOG_LINES_DROPPED, "Log lines that stderr did not take");
+pub(super) fn register() {
     counter!(LOG_LINES_DROPPED).increment(0);
-    describe_counter!(UNSTORED_BODIES, "Response bodies that there was no memory to store");
     counter!(UNSTORED_BODIES).increment(0);
     let commit = crate::telemetry::build::commit();
     gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION"), "commit" => commit).set(1);

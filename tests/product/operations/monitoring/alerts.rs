@@ -52,10 +52,11 @@ fn dashboard_queries() -> Vec<String> {
 
 /// The type and label names of each metric in the reference.
 fn documented() -> BTreeMap<&'static str, (&'static str, BTreeSet<&'static str>)> {
-    let rows = REFERENCE.lines().filter(|line| line.starts_with("| `oncegate_"));
+    let rows =
+        REFERENCE.lines().filter(|line| line.starts_with('|') && line.contains("`oncegate_"));
     let rows = rows.map(|row| Vec::from_iter(row.split('|').map(str::trim)));
-    rows.map(|it| (it[1].trim_matches('`'), (it[2], it[3].split('`').skip(1).step_by(2).collect())))
-        .collect()
+    let spans = |cell: &'static str| cell.split('`').skip(1).step_by(2);
+    rows.map(|it| (spans(it[1]).next().unwrap(), (it[2], spans(it[3]).collect()))).collect()
 }
 
 #[test]
