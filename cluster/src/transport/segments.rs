@@ -3,9 +3,9 @@
 //! A tunnel that drops large packets without an ICMP message stalls a connection, although a new
 //! one opens at once. That looks like any short outage, so every stall leads to smaller segments.
 
-/// Fits IPv6's minimum MTU of 1,280 bytes over IPv4, and every usual tunnel. It adds about 1% of
-/// headers.
-const SMALL: u32 = 1240;
+/// Fits IPv6's minimum MTU of 1,280 bytes, after 40 for IPv6's header and 20 for TCP's, and with
+/// that every usual tunnel. It adds about 1% of headers.
+const SMALL: u32 = 1280 - 40 - 20;
 
 /// What every IPv4 path carries. It adds about 8%, so it is the last resort.
 const SMALLEST: u32 = 536;
