@@ -13,6 +13,7 @@ mod metadata;
 mod naming;
 mod network;
 mod queue;
+pub(crate) mod queue_use;
 pub(crate) mod remote;
 pub(crate) mod reports;
 pub(crate) mod scan;

@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use self::conditions::Conditions;
 pub(crate) use self::conditions::Way;
-pub(crate) use self::path::{Path, Submission};
+pub(crate) use self::path::{Path, Submission, WindowUse};
 pub use self::shares::Claimant;
 use crate::links::{Bottleneck, Matrix};
 use crate::types::{NodeId, ShardId};
@@ -72,6 +72,14 @@ impl Flow {
     /// Why this process has recently refused new keys, on any path.
     pub(crate) fn refuses_for(&self) -> Option<Bottleneck> {
         self.lock().values().find_map(|path| path.refuses_for())
+    }
+
+    /// The window of each path that has a limit.
+    pub(crate) fn windows(&self) -> Vec<WindowUse> {
+        let mut paths = Vec::from_iter(self.lock().values().cloned());
+        paths.sort_by(|left, right| left.way.cmp(&right.way));
+        paths.dedup_by(|left, right| Arc::ptr_eq(left, right));
+        paths.iter().filter_map(|path| path.window()).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ShardId, Arc<Path>>> {

@@ -68,6 +68,7 @@ pub mod internal {
     pub use crate::capacity::{DefaultQuotas, Pressure, StorageReport, StorageUse, TenantUse};
     pub use crate::client::capacity::{set_default_quotas, storage_reports};
     pub use crate::client::ephemeral::{ephemeral_storage, report_ephemeral_storage};
+    pub use crate::client::queue_use::{QueueUse, queue_reader};
     pub use crate::client::reports::received_reports;
     pub use crate::client::scan::ScanPage;
     pub use crate::client::{ClaimOptions, RecordClient};

@@ -126,6 +126,11 @@ impl ShardHandle {
         &self.replica
     }
 
+    /// The commands in the mailbox, and the number at which new work is refused.
+    pub(crate) fn queue(&self) -> (usize, usize) {
+        (MAILBOX_MAX - self.mailbox.capacity(), NEW_WORK_MAX)
+    }
+
     /// Whether the actor has exited. Before shutdown, that indicates an internal error.
     pub(crate) fn has_lost_its_actor(&self) -> bool {
         self.mailbox.is_closed()

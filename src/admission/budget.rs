@@ -5,19 +5,21 @@
 //! key is claimed.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll, ready};
 
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use bytesize::ByteSize;
+use cluster::Client;
+use cluster::internal::queue_reader;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tokio::time::Instant;
 
 use super::intake::Intake;
 use super::shares::{Excess, FairShares, Share, Weight};
-use super::usage::Usage;
+use super::usage::{self, Usage};
 use super::{BodyReader, Headroom, Holder, NoTurn, Resource, Turn};
 use crate::problem::Problem;
 
@@ -127,6 +129,17 @@ impl BodyMemory {
     pub(crate) fn usage(&self) -> Vec<Usage> {
         let process = self.intake.as_ref().map(|intake| intake.headroom.usage());
         [self.shares.usage(Resource::BodyMemory)].into_iter().chain(process).collect()
+    }
+
+    /// Shows the store's queues among the resources. Their holders all hold body memory too.
+    /// A process with several clients shows those of its first.
+    pub(crate) fn publish_queues(&self, client: &Client) {
+        static PUBLISHED: Once = Once::new();
+
+        let read = queue_reader(client);
+        let shares = Arc::clone(&self.shares);
+        let source = move || read().iter().map(|(name, it)| shares.usage_of(name, it)).collect();
+        PUBLISHED.call_once(|| usage::publish(source));
     }
 
     /// Charges the response body to the budget until it is delivered.

@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use cluster::internal::QueueUse;
 use foldhash::fast::FixedState;
 
 use super::usage::{Holding, Usage};
@@ -109,19 +110,18 @@ impl FairShares {
         }
     }
 
-    /// Callers are left out, because their names are credentials.
     pub(super) fn usage(&self, resource: Resource) -> Usage {
         let state = self.lock();
-        let holdings = state.accounts.iter().filter_map(|(digest, account)| {
-            let Holder { tenant, operation, digests, .. } = &*account.opened_by;
-            let is_route = *digest == digests.route;
-            (is_route || *digest == digests.tenant).then(|| Holding {
-                tenant: tenant.to_string(),
-                operation: is_route.then(|| operation.to_string()),
-                amount: account.held as u64,
-            })
-        });
+        let accounts = state.accounts.iter();
+        let holdings = accounts.filter_map(|(digest, account)| state.name(*digest, account.held));
         Usage::new(resource.name(), state.used as u64, self.total as u64).held_by(holdings)
+    }
+
+    /// Names the holders of another resource, which knows only their digests.
+    pub(super) fn usage_of(&self, resource: &'static str, queue: &QueueUse) -> Usage {
+        let state = self.lock();
+        let holdings = queue.held.iter().filter_map(|(digest, held)| state.name(*digest, *held));
+        Usage::new(resource, queue.used as u64, queue.limit as u64).held_by(holdings)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -132,6 +132,17 @@ impl FairShares {
 impl State {
     fn held(&self, account: u64) -> usize {
         self.accounts.get(&account).map_or(0, |account| account.held)
+    }
+
+    /// Callers are left out, because their names are credentials.
+    fn name(&self, account: u64, amount: usize) -> Option<Holding> {
+        let Holder { tenant, operation, digests, .. } = &*self.accounts.get(&account)?.opened_by;
+        let is_route = account == digests.route;
+        (is_route || account == digests.tenant).then(|| Holding {
+            tenant: tenant.to_string(),
+            operation: is_route.then(|| operation.to_string()),
+            amount: amount as u64,
+        })
     }
 
     /// Checks that `holder` may grow, if `free` would then be left.

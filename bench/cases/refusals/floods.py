@@ -5,6 +5,7 @@ import time
 from dataclasses import replace
 
 from rig.clients import Clients, Load
+from rig.network import REGIONS
 
 from .trial import GRACE_SECONDS, OTHER_KEY, Trial
 
@@ -38,6 +39,18 @@ def require_shortage(trial: Trial, heavy: Clients) -> None:
     trial.require(any(each.succeeded for each in heavy.payments), "the offender got no share")
 
 
+async def require_named_holder(trial: Trial, region: str, seconds: int) -> None:
+    """At some time, the status of the offender's gateway must say who fills the links."""
+    is_named = False
+    for _ in range(seconds):
+        await asyncio.sleep(1)
+        if not is_named:
+            status = await trial.cluster.admin(REGIONS.index(region) + 1, "cluster") or {}
+            resources = status.get("resources", [])
+            is_named = any(each["resource"] == "link" and each["routes"] for each in resources)
+    trial.require(is_named, "the status named no holder of the links")
+
+
 async def fill_links(trial: Trial, who: str, regions: str, size: int, allowed: float) -> None:
     """Offer twice what the links carry. The others may lose the `allowed` share."""
     heavy = offender(trial, who, Load(2 * NARROW_BYTES_PER_SECOND / size / len(regions), size))
@@ -46,7 +59,8 @@ async def fill_links(trial: Trial, who: str, regions: str, size: int, allowed: f
     with trial.disturbed():
         since = time.monotonic()
         async with heavy.arriving(regions):
-            await asyncio.sleep(LINK_FLOOD_SECONDS)
+            await asyncio.sleep(LINK_FLOOD_SECONDS / 2)
+            await require_named_holder(trial, regions[0], LINK_FLOOD_SECONDS // 2)
             light = trial.clients.began(since)
     await trial.observe(0)
 

@@ -93,6 +93,13 @@ pub(crate) struct Submission {
     stage: Stage,
 }
 
+/// A path's limit in bytes, and the requests that count towards it.
+pub(crate) struct WindowUse {
+    pub(crate) cause: Bottleneck,
+    pub(crate) limit: usize,
+    pub(crate) requests: Vec<(Claimant, usize)>,
+}
+
 impl Path {
     pub(super) fn new(way: Way) -> Self {
         Self { way, state: Mutex::default() }
@@ -172,6 +179,13 @@ impl Path {
         let state = self.lock();
         let (since, _) = state.owing?;
         state.conditions.bottleneck.filter(|_| clock::now() > since + BLOCKED_AFTER)
+    }
+
+    pub(super) fn window(&self) -> Option<WindowUse> {
+        let state = self.lock();
+        let limit = state.window.limit()?;
+        let requests = state.requests.values().map(|it| (it.claimant, it.bytes)).collect();
+        Some(WindowUse { cause: limit.cause, limit: limit.bytes, requests })
     }
 
     pub(super) fn is_at_rest(&self) -> bool {
