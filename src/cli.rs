@@ -13,11 +13,12 @@ use ::cluster::meta::{Home, PolicyDocument};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use nix::sys::stat::{Mode, umask};
 use thiserror::Error;
+use tracing::Level;
 
 use self::log_args::LogArgs;
 use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Process, ProcessOptions};
 use crate::net::tls::{PeerFiles, PeerIdentity};
-use crate::server::ServerError;
+use crate::server::{ServerError, systemd};
 use crate::service::policy::document;
 use crate::telemetry::{TelemetryError, build, logs};
 
@@ -129,9 +130,10 @@ enum Command {
 /// Whether a process may form a new cluster: it is an initial member that has never run.
 fn may_form_cluster(process: &Process) -> bool {
     process.node.as_ref().is_some_and(|node| {
-        let mut entries = std::fs::read_dir(&node.data_dir).into_iter().flatten().flatten();
+        let entries = std::fs::read_dir(&node.data_dir).into_iter().flatten().flatten();
+        let mut names = entries.map(|entry| entry.file_name());
         process.cluster.peers.iter().any(|peer| peer.id == node.id)
-            && entries.all(|entry| entry.file_name() == "lost+found")
+            && names.all(|name| name == "lost+found" || name == data_dir::IDENTITY)
     })
 }
 
@@ -207,8 +209,8 @@ pub fn run() -> ExitCode {
     let arguments = parse(&words).unwrap_or_else(|error| output::exit_with_usage(&error));
     let result = match arguments.command {
         Command::Dev(args) => dev::run(args),
-        Command::Serve(args) => serve::run(*args),
-        Command::Gateway(args) => gateway::run(args),
+        Command::Serve(args) => serve::run(*args).inspect_err(show_in_status),
+        Command::Gateway(args) => gateway::run(args).inspect_err(show_in_status),
         Command::Config(args) => config_check::run(&args),
         Command::Terms(args) => terms::run(&args),
         Command::KeyIds(args) => key_ids::run(&args),
@@ -227,12 +229,16 @@ pub fn run() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(CliError::Printed) => ExitCode::FAILURE,
         Err(failure) => {
-            eprintln!("oncegate: {failure}");
+            output::report(Level::ERROR, format_args!("oncegate: {failure}"));
             ExitCode::from(if matches!(failure, CliError::Usage(_)) { 2 } else { 1 })
         }
     };
     logs::finish(LOG_TIMEOUT);
     status
+}
+
+fn show_in_status(failure: &CliError) {
+    systemd::set_status(&format!("failed: {failure}"));
 }
 
 fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
@@ -244,9 +250,8 @@ fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
 /// Binds a listener. Call it before writing any data.
 fn bind(addr: SocketAddr, what: &str) -> Result<TcpListener, CliError> {
     listen::bind_or_ipv4(addr).map_err(|error| {
-        CliError::Message(format!(
-            "cannot listen on {addr} ({what}): {error}; stop what uses it or choose another address"
-        ))
+        let remedy = listen::remedy(addr, &error);
+        CliError::Message(format!("cannot listen on {addr} ({what}): {error}; {remedy}"))
     })
 }
 
@@ -269,7 +274,7 @@ fn variable(name: &str) -> Option<OsString> {
 /// Prints non-fatal diagnostics.
 fn print_warnings(diagnostics: &[Diagnostic]) {
     for finding in diagnostics {
-        eprintln!("{finding}");
+        output::report(Level::WARN, finding);
     }
 }
 

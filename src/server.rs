@@ -8,11 +8,12 @@ pub(crate) mod ephemeral;
 mod event_streams;
 pub(crate) mod lifecycle;
 pub(crate) mod memory;
-mod mounts;
+pub(crate) mod mounts;
 pub(crate) mod open_files;
 mod public_health;
 mod removed;
 pub(crate) mod runtime;
+pub(crate) mod systemd;
 mod watchdog;
 mod webhook;
 

@@ -75,6 +75,7 @@ pub mod internal {
     pub use crate::flow::Claimant;
     pub use crate::health::EphemeralStorage;
     pub use crate::meta::databases::Acceptance;
+    pub use crate::node::prepare::prepare_directory;
     pub use crate::packing::{is_compared, pack, submit_unless_repeated, unpack};
     pub use crate::raft::{IndeterminateRecord, RecordLookup, SearchPage};
     pub use crate::router::{COMPLETION_TIMEOUT, ClaimError};

@@ -12,6 +12,7 @@ mod known_peers;
 mod liveness;
 mod log_memory;
 mod membership;
+pub(crate) mod prepare;
 mod rebuild;
 mod relocation;
 mod rename_recovery;

@@ -7,6 +7,7 @@ mod healing;
 mod init;
 mod location;
 mod network;
+mod prepare;
 mod quarantine;
 mod reshard;
 mod resources;
@@ -32,6 +33,7 @@ use backups::{BackupArgs, RecoverArgs};
 use clock::AcceptClockArgs;
 use healing::{DrainArgs, SetDeadAfterArgs, UndrainArgs};
 use init::InitArgs;
+use prepare::PrepareArgs;
 use quarantine::EndQuarantineArgs;
 use reshard::ReshardArgs;
 use restore::RestoreArgs;
@@ -62,6 +64,11 @@ enum ClusterCommand {
         oncegate cluster init payments --folders --node 10.0.0.1:7101=eu-west \\\n    \
         --node 10.1.0.1:7101=us-east --node 10.2.0.1:7101=ap-south")]
     Init(InitArgs),
+    /// Create a node's empty store, without which the systemd unit does not start it, and make its
+    /// backup directory writable. Run it on the node's host, once its volumes are mounted
+    #[command(after_help = "Example:\n  \
+        oncegate cluster prepare --config /etc/oncegate/oncegate.toml")]
+    Prepare(PrepareArgs),
     /// Show nodes, shards and leaders, as reported by one node
     #[command(after_help = "Example:\n  \
         ONCEGATE_TOKEN=... oncegate cluster status --api 127.0.0.1:7201")]
@@ -252,6 +259,7 @@ pub(super) fn run(args: &ClusterArgs) -> Result<(), CliError> {
         ClusterCommand::EndQuarantine(args) => quarantine::end(args),
         ClusterCommand::AcceptClock(args) => clock::accept(args),
         ClusterCommand::Init(args) => init::run(args),
+        ClusterCommand::Prepare(args) => prepare::run(args),
         ClusterCommand::AddNode(args) => add_node(args),
         ClusterCommand::RemoveNode(args) => remove_node(args),
         ClusterCommand::SetAddress(args) => set_address(args),

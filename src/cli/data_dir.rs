@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::NamedTempFile;
 
+use super::ownership::quoted;
 use super::{CliError, hash_key};
 use crate::net::text_file;
 
@@ -16,6 +17,8 @@ pub(super) const VARIABLE: &str = "ONCEGATE_DATA_DIR";
 
 /// The node's log and records.
 pub(super) const NODE_DATA: &str = "data";
+/// The first file that a node's directory gets.
+pub(super) const IDENTITY: &str = "node";
 /// The settings of the last start, for the commands that take `--config`.
 pub(super) const PROCESS_FILE: &str = "oncegate.toml";
 pub(super) const ADMIN_TOKEN: &str = "admin.token";
@@ -42,7 +45,7 @@ impl DataDir {
         fs::create_dir_all(&root).map_err(failed(&root))?;
         let dir = Self { lock: File::open(&root).map_err(failed(&root))?, root };
         // Records that this user cannot see must not pass for a new directory.
-        let identity = dir.path(NODE_DATA).join("node");
+        let identity = dir.path(NODE_DATA).join(IDENTITY);
         identity.try_exists().map_err(failed(&identity))?;
         dir.refuse_foreign()?;
         let (deadline, mut is_first) = (Instant::now() + LOCK_TIMEOUT, true);
@@ -137,6 +140,29 @@ pub(super) fn refuse_unexpanded(path: &Path) -> Result<(), CliError> {
     }
 }
 
+/// Refuses a node's directory that has no store. `config` is the node's process file, if any.
+pub(super) fn require_prepared(dir: &Path, config: Option<&Path>) -> Result<(), CliError> {
+    if dir.join(IDENTITY).try_exists().map_err(failed(dir))? {
+        return Ok(());
+    }
+    let remedy = match config {
+        Some(file) => format!("run `oncegate cluster prepare --config {}`", quoted(file)),
+        None => "start it once without --require-prepared".to_owned(),
+    };
+    Err(CliError::Message(format!(
+        "the data directory {} is not prepared. Check that its volume is mounted and that the \
+         path is right, because an empty store can execute keys again. Only if this node is new, \
+         replaces a lost one under a new ID, or awaits a restore, {remedy}",
+        dir.display()
+    )))
+}
+
+/// The `--data-dir` that holds a node's directory, if `serve` has created it there.
+pub(super) fn root_of(node_dir: &Path) -> Option<&Path> {
+    let root = node_dir.parent().filter(|_| node_dir.ends_with(NODE_DATA))?;
+    fs::read_to_string(root.join(PROCESS_FILE)).ok()?.starts_with(GENERATED).then_some(root)
+}
+
 /// The API of the node that last ran in `root`.
 pub(super) fn api_address(root: &Path) -> Option<String> {
     fs::read_to_string(root.join(API_ADDRESS)).ok()
@@ -144,9 +170,9 @@ pub(super) fn api_address(root: &Path) -> Option<String> {
 
 /// Whether `folder` has a node's identity file.
 pub(super) fn has_node(folder: &Path) -> bool {
-    folder.join("node").is_file()
+    folder.join(IDENTITY).is_file()
 }
 
-fn failed<E: Display>(path: &Path) -> impl Fn(E) -> CliError {
+pub(super) fn failed<E: Display>(path: &Path) -> impl Fn(E) -> CliError {
     move |error| CliError::Message(format!("{}: {error}", path.display()))
 }

@@ -17,6 +17,7 @@ use crate::server::lifecycle::{handle_signals, ignore_sighup, restart, run_gatew
 use crate::server::memory::MemoryPlan;
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{BoundPort, HostedGateway, ProcessContext, http_runtime, serve_api};
+use crate::server::systemd::Startup;
 use crate::service::encryption::Encryption;
 use crate::service::policy::LastPolicy;
 use crate::telemetry::{self, LogFormat};
@@ -79,6 +80,7 @@ async fn serve(
     memory: MemoryPlan,
     options: Arc<ProcessOptions>,
 ) -> Result<bool, CliError> {
+    let startup = Startup::begin()?;
     let api_addr = api.listener.local_addr().ok().map(display);
     let gateway_addr = gateway.local_addr().ok().map(display);
     let region = settings.region.clone();
@@ -105,5 +107,6 @@ async fn serve(
     let gateway = BoundPort { listener: gateway, tls: settings.tls.clone() };
     let front = HostedGateway::start(remote.client().clone(), gateway, settings, &shared)?;
     tracing::info!(api = api_addr, gateway = gateway_addr, region, "serving as a gateway");
+    startup.complete();
     Ok(run_gateway(remote, front, api, edge, signals).await)
 }

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use cluster::Address;
 use nix::errno::Errno;
 use socket2::{Domain, Socket, Type};
+use tracing::Level;
 
-use super::{CliError, bind};
+use super::{CliError, bind, output};
 use crate::config::ProcessOptions;
 
 /// How long a listener waits for its name to point at this host. Covers common DNS cache times.
@@ -33,7 +34,8 @@ pub(super) fn bind_table(
             return Err(CliError::Message(format!("{error}; use a name or address of this host")));
         }
         if std::mem::take(&mut is_first) {
-            eprintln!("oncegate: {error}; retrying for {} s", RESOLVE_TIMEOUT.as_secs());
+            let seconds = RESOLVE_TIMEOUT.as_secs();
+            output::report(Level::WARN, format!("oncegate: {error}; retrying for {seconds} s"));
         }
         #[expect(clippy::disallowed_methods, reason = "polls DNS")]
         std::thread::sleep(RESOLVE_INTERVAL);
@@ -47,6 +49,20 @@ pub(super) fn bind_or_ipv4(addr: SocketAddr) -> io::Result<TcpListener> {
         Some(fallback) => TcpListener::bind(fallback),
         None => Err(error),
     })
+}
+
+/// What to do about a failure to bind `addr`.
+pub(super) fn remedy(addr: SocketAddr, error: &io::Error) -> &'static str {
+    match error.kind() {
+        ErrorKind::PermissionDenied if (1..1024).contains(&addr.port()) => {
+            "a port below 1024 needs the capability CAP_NET_BIND_SERVICE. Under systemd, run \
+             `systemctl edit oncegate`, and add AmbientCapabilities=CAP_NET_BIND_SERVICE and \
+             CapabilityBoundingSet=CAP_NET_BIND_SERVICE to [Service]"
+        }
+        ErrorKind::PermissionDenied => "allow it in the host's security policy, such as SELinux",
+        ErrorKind::AddrNotAvailable => "choose another address, because this host lacks that one",
+        _ => "stop what uses it or choose another address",
+    }
 }
 
 fn ipv4_fallback(addr: SocketAddr, error: &io::Error) -> Option<SocketAddr> {

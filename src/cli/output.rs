@@ -6,6 +6,8 @@
 use std::io::{self, Write};
 use std::{env, fmt, process};
 
+use tracing::Level;
+
 use super::progress;
 use crate::telemetry::logs;
 use crate::telemetry::text::{escape_output, is_unprintable, printable};
@@ -43,6 +45,11 @@ pub(super) fn stderr(text: fmt::Arguments<'_>) {
     if !logs::queue_message(&escape_output(&text.to_string())) {
         let _ = write(io::stderr(), text);
     }
+}
+
+/// Prints an error or a warning, which journald files under `level`.
+pub(super) fn report(level: Level, text: impl fmt::Display) {
+    eprintln!("{}", logs::with_priority(level, text.to_string().into()));
 }
 
 pub(super) fn write(stream: impl Write, text: fmt::Arguments<'_>) -> io::Result<()> {

@@ -75,7 +75,7 @@ fn is_denied(path: &Path) -> bool {
 }
 
 /// The path as one word of a shell.
-fn quoted(path: &Path) -> String {
+pub(super) fn quoted(path: &Path) -> String {
     let text = path.to_string_lossy();
     if text.chars().all(|letter| letter.is_ascii_alphanumeric() || "/._-".contains(letter)) {
         return text.into_owned();

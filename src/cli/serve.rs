@@ -1,6 +1,7 @@
 //! `oncegate serve`: one node of a cluster, with or without a gateway.
 
 mod generated;
+mod operator_files;
 mod options;
 mod redeploy;
 
@@ -33,6 +34,7 @@ use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
     BoundPort, HostedGateway, NodePlan, ProcessContext, http_runtime, start_nodes, stop_nodes,
 };
+use crate::server::systemd::{self, Startup};
 use crate::server::{ServerError, ephemeral};
 use crate::service::encryption::Encryption;
 use crate::telemetry::{self, LogFormat};
@@ -63,6 +65,10 @@ pub(super) struct ServeArgs {
     /// supervisors that restart every process that exits
     #[arg(long)]
     idle_when_removed: bool,
+    /// Fail if the data directory has no store, as when its volume is not mounted. `oncegate
+    /// cluster prepare` creates one
+    #[arg(long)]
+    require_prepared: bool,
     /// Crash at a failpoint after a number of passes: NAME:PASSES (test builds only)
     #[arg(long, hide = true)]
     failpoint: Option<String>,
@@ -86,7 +92,7 @@ struct Setup {
 
 impl Setup {
     /// Loads both files and prints warnings.
-    fn from_files(config: &Path, policy: Option<&PathBuf>) -> Result<Self, CliError> {
+    fn from_files(config: &Path, args: &ServeArgs) -> Result<Self, CliError> {
         let (process, options, warnings) = Process::load_with_options(config)?;
         print_warnings(&warnings);
         let regions = || process.cluster.peers.iter().map(|peer| peer.region.as_str());
@@ -97,7 +103,8 @@ impl Setup {
             }
             Ok::<_, CliError>(InitialPolicy::of(&policy, text))
         };
-        let first = policy.or(process.cluster.policy.as_ref()).map(first).transpose()?;
+        let policy = args.policy.as_ref().or(process.cluster.policy.as_ref());
+        let first = policy.map(first).transpose()?;
         let Some(node) = &process.node else {
             return Err(CliError::Message(format!(
                 "{} has no [node]: `oncegate gateway` runs a gateway without one",
@@ -105,6 +112,10 @@ impl Setup {
             )));
         };
         data_dir::refuse_unexpanded(&node.data_dir)?;
+        if args.require_prepared {
+            data_dir::require_prepared(&node.data_dir, Some(config))
+                .map_err(|error| ownership::explain(error, &node.data_dir))?;
+        }
         let peers = bind_table(&options, "node", node.peer_listen)?;
         let api = bind_table(&options, "api", process.api.listen)?;
         let gateway = process.gateway.as_ref().map(|it| bind_table(&options, "gateway", it.listen));
@@ -119,20 +130,24 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
         arm(point)?;
     }
     let _traces = args.log.install(LogFormat::Json, Level::INFO)?;
+    let startup = Startup::begin()?;
 
     if let Some(config) = args.config.as_ref().filter(|config| !gives_way_to_variables(config)) {
-        let setup = Setup::from_files(config, args.policy.as_ref())?;
+        let setup = Setup::from_files(config, &args)?;
         let data_dir = setup.process.node.as_ref().expect("a node was required").data_dir.clone();
-        return run_node(setup, args.idle_when_removed)
+        return run_node(setup, startup, args.idle_when_removed)
             .map_err(|error| ownership::explain(error, &data_dir));
     }
     let node = args.node.resolve()?;
+    if args.require_prepared {
+        data_dir::require_prepared(&node.data_dir.join(data_dir::NODE_DATA), None)?;
+    }
     generated::prepare(&node, args.policy)
-        .and_then(|setup| run_node(setup, args.idle_when_removed))
+        .and_then(|setup| run_node(setup, startup, args.idle_when_removed))
         .map_err(|error| ownership::explain(error, &node.data_dir))
 }
 
-fn run_node(setup: Setup, idles_when_removed: bool) -> Result<(), CliError> {
+fn run_node(setup: Setup, startup: Startup, idles_when_removed: bool) -> Result<(), CliError> {
     let Setup { process, options, first, folder, peers, api, gateway, deployment } = setup;
     let memory = MemoryPlan::apply(process.gateway.as_ref(), &options);
     let node = process.node.expect("the peers' listener belongs to a node");
@@ -166,6 +181,7 @@ fn run_node(setup: Setup, idles_when_removed: bool) -> Result<(), CliError> {
         memory,
         options.into(),
         deployment.as_ref(),
+        startup,
     ));
     conclude(result, idle.map(|addr| (addr, process.api.tls)))
 }
@@ -185,6 +201,7 @@ fn conclude(
 ) -> Result<(), CliError> {
     let Err(CliError::Server(ServerError::Removed(removed))) = result else { return result };
     tracing::warn!("{}", removed.reason);
+    systemd::set_status(&removed.reason);
     idle.map_or(Ok(()), |(addr, tls)| Ok(removed.idle(addr, tls)?))
 }
 
@@ -195,6 +212,7 @@ async fn serve(
     memory: MemoryPlan,
     options: Arc<ProcessOptions>,
     deployment: Option<&Deployment>,
+    startup: Startup,
 ) -> Result<(), CliError> {
     let (id, first_policy) = (plan.config.id, plan.config.first_policy.clone());
     let api_addr = plan.api.listener.local_addr().ok().map(display);
@@ -219,7 +237,9 @@ async fn serve(
         gateway_serves: gateway.is_some().then(Default::default),
     };
     let data_dir = plan.config.data_dir.clone();
+    systemd::set_status("opening the store and replaying its log");
     let nodes = start_nodes(vec![plan], &shared)?;
+    operator_files::watch(&data_dir)?;
     // From here on, signals trigger a graceful shutdown instead of an immediate exit.
     let mut signals = handle_signals(&stop, finish_within.unwrap_or_default())?;
     let client = nodes[0].client().clone();
@@ -244,6 +264,7 @@ async fn serve(
         tracing::warn!("{warning}");
     }
     tracing::info!(node = %id, region, api = api_addr, gateway = gateway_addr, "serving");
+    startup.complete();
     Ok(run_until_stopped(nodes, front, edge, signals).await?)
 }
 

@@ -72,7 +72,11 @@ impl cluster::backup::ObjectStore for ObjectStorage {
         let mode = if exclusive { PutMode::Create } else { PutMode::Overwrite };
         async move {
             let (store, path) = self.open(&name, Access::Write).await?;
-            store.put_opts(&path, bytes.into(), mode.into()).await.map(drop).map_err(io_error)
+            store.put_opts(&path, bytes.into(), mode.into()).await.map_err(io_error)?;
+            if let Backend::Directory(root) = &self.backend {
+                directory::keep_owner(root, name).await;
+            }
+            Ok(())
         }
         .boxed()
     }

@@ -1,7 +1,11 @@
 //! The file systems that this process sees.
 
+mod declared;
+
 use std::fs;
 use std::path::PathBuf;
+
+pub(crate) use self::declared::absent_above;
 
 /// A line of `/proc/self/mountinfo`.
 pub(super) struct Mount {

@@ -9,7 +9,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use cluster::{Client, Node, NodeConfig, NodeOptions, StartError, SystemClock};
+use cluster::{Client, Node, NodeConfig, NodeOptions, Readiness, StartError, SystemClock};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpSocket;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -18,7 +18,7 @@ use tokio::sync::{oneshot, watch};
 use super::event_streams::EventStreams;
 use super::memory::MemoryPlan;
 use super::open_files::ConnectionLimits;
-use super::{ServerError, backup, credential_key, public_health};
+use super::{ServerError, backup, credential_key, public_health, systemd};
 use crate::admission::{ExecutionSlots, usage};
 use crate::auth::tenant::Tenants;
 use crate::config::{GatewaySettings, Policy, ProcessOptions};
@@ -272,6 +272,7 @@ impl HostedGateway {
         let slots = Arc::new(ExecutionSlots::new(limits.executions(&memory)));
         let published = Arc::clone(&slots);
         usage::publish(move || vec![published.usage()]);
+        memory.bodies.publish_queues(&client);
         let (finish_within, store) = (settings.finish_within, backend.clone());
         let first = move |policy: Arc<Policy>| -> Gateway {
             let tenants = Tenants::new(&policy);
@@ -352,6 +353,7 @@ fn reloading_api(
 ) -> (Routes, PolicyVersion, LoadedPolicy) {
     let ProcessContext { folder, metrics, memory, gateway_serves, .. } = context.clone();
     let memory = memory.bodies;
+    memory.publish_queues(&client);
     crate::service::stats::start(&client, &metrics);
     let backend = context.backend(client.clone());
     let (loaded, policy) = watch::channel(None);
@@ -360,6 +362,7 @@ fn reloading_api(
     tokio::spawn(audit::retention::run(client.clone(), retention));
     tokio::spawn(quarantine::upkeep::run(client.clone(), policy.clone(), context.edge.clone()));
     tokio::spawn(next::monitor::run(client.clone(), policy.clone(), context.edge.clone()));
+    tokio::spawn(report_status(backend.clone(), policy.clone(), context.edge.clone()));
     tokio::spawn(compare_traffic(client, policy.clone(), context.clone()));
     let reloadable = ReloadableRouter::new(api::without_policy(backend.clone(), metrics.clone()));
     crate::problem::register_metrics();
@@ -384,6 +387,22 @@ fn reloading_api(
         reload.await;
     });
     (router, version, policy)
+}
+
+/// Gives systemd the answer of `/readyz` as the status line.
+async fn report_status(backend: Store, policy: LoadedPolicy, edge: Stop) {
+    let readiness = move || {
+        let policy = policy.borrow().clone();
+        match policy {
+            Some(it) => api::health::policy_fault(&backend.under_policy(&it), &it)
+                .map_or_else(|| backend.readiness(), Readiness::NotReady),
+            None => match backend.readiness() {
+                Readiness::Ready => Readiness::NotReady("the policy is still loading".to_owned()),
+                unready @ Readiness::NotReady(_) => unready,
+            },
+        }
+    };
+    systemd::report_status(readiness, edge).await;
 }
 
 /// Compares this process with the others, for `/readyz/traffic`, until it starts to shut down.

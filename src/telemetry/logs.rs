@@ -5,6 +5,7 @@
 //!
 //! The server commands [buffer](start_buffering) their lines, and drop those that do not fit.
 
+mod journald;
 mod queue;
 mod writer;
 
@@ -19,6 +20,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry};
 
+pub(crate) use self::journald::with_priority;
 use self::queue::Rank;
 use self::writer::Writer;
 use super::TelemetryError;
@@ -137,34 +139,38 @@ fn filter(level: Level, advice_level: Level, access_log: bool) -> EnvFilter {
     EnvFilter::new(format!("{others},{own},{advice},{RAFT_LOG_TARGET}={raft}{storage}"))
 }
 
-/// Gives each event its rank.
+/// Gives each event its rank and level.
 struct Stderr;
 
 impl MakeWriter<'_> for Stderr {
     type Writer = EscapedStderr;
 
     fn make_writer(&self) -> EscapedStderr {
-        EscapedStderr(Rank::Event)
+        EscapedStderr { rank: Rank::Event, level: Level::INFO }
     }
 
     fn make_writer_for(&self, event: &Metadata<'_>) -> EscapedStderr {
-        EscapedStderr(match event.target() {
+        let rank = match event.target() {
             ACCESS => Rank::Access,
             target if AUDIT_TARGETS.iter().any(|module| target.starts_with(module)) => Rank::Audit,
             _ => Rank::Event,
-        })
+        };
+        EscapedStderr { rank, level: *event.level() }
     }
 }
 
 /// Receives one whole event per write.
-struct EscapedStderr(Rank);
+struct EscapedStderr {
+    rank: Rank,
+    level: Level,
+}
 
 impl Write for EscapedStderr {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(event);
-        let line = escape_line(&text);
+        let line = with_priority(self.level, escape_line(&text));
         match Writer::running() {
-            Some(writer) => writer.push(self.0, line.into_owned()),
+            Some(writer) => writer.push(self.rank, line.into_owned()),
             None => io::stderr().write_all(line.as_bytes())?,
         }
         Ok(event.len())

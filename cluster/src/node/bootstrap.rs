@@ -151,11 +151,12 @@ impl Bootstrapper {
             tracing::warn!(from = from.0, "bootstrap refused: data directory mismatch");
             return None;
         }
-        if own.formation.is_none()
-            && let Err(error) = self.keep(&formation)
-        {
-            tracing::error!(%error, "cannot persist the initial membership");
-            return None;
+        if own.formation.is_none() {
+            if let Err(error) = self.keep(&formation) {
+                tracing::error!(%error, "cannot persist the initial membership");
+                return None;
+            }
+            warn_of_new_cluster();
         }
         Some(self.serve_status())
     }
@@ -229,6 +230,7 @@ impl Bootstrapper {
         }
         self.directory.lock().expect("no holder panics").set_initialised()?;
         tracing::info!(members = self.members.len(), "cluster formed");
+        warn_of_new_cluster();
         Ok(())
     }
 
@@ -269,6 +271,15 @@ impl Bootstrapper {
                 .to_owned(),
         }
     }
+}
+
+/// Nodes whose volumes are all missing cannot tell that from a first start.
+fn warn_of_new_cluster() {
+    tracing::warn!(
+        "a new cluster was founded, and it has no keys. Unless this is a first start or a \
+         restore, stop all nodes and check that their volumes are mounted, or retries can execute \
+         again"
+    );
 }
 
 async fn query(

@@ -1,6 +1,7 @@
 //! `oncegate cluster init`: writes the files of a new cluster.
 
 mod certificates;
+mod unit;
 
 use std::collections::HashSet;
 use std::fs::{self, OpenOptions};
@@ -124,6 +125,10 @@ fn backup(args: &InitArgs) -> Result<Option<Location>, String> {
     args.backup.as_ref().map(|it| Location::parse(it.as_ref())).transpose()
 }
 
+fn data_dir(args: &InitArgs, id: usize) -> PathBuf {
+    Path::new(&args.data_dir).join(id.to_string())
+}
+
 /// The directories that a node writes to.
 fn writable(args: &InitArgs) -> Vec<PathBuf> {
     let mut paths = vec![PathBuf::from(&args.data_dir)];
@@ -165,14 +170,13 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
 fn folders(args: &InitArgs, shared: &Files) -> Result<Files, CliError> {
     let mut files = certificates::issue(args.nodes.iter().map(|node| &node.addr))
         .map_err(|error| CliError::Message(format!("cannot issue a certificate: {error}")))?;
-    let allow =
-        |path: &PathBuf| format!("ReadWritePaths={}\n", json!(format!("-{}", path.display())));
-    let paths = writable(args).iter().map(allow).collect::<String>().replace('%', "%%");
-    let unit = UNIT.replace("\n[Install]", &format!("{paths}\n[Install]"));
     for id in 1..=args.nodes.len() {
+        let directories = unit::directories(&data_dir(args, id), &writable(args));
         let own = [
             ("oncegate.toml".to_owned(), process(args, id)),
-            ("oncegate.service".to_owned(), unit.clone()),
+            // This unit is complete by itself. The package's needs the drop-in.
+            ("oncegate.service".to_owned(), format!("{UNIT}\n{directories}")),
+            ("directories.conf".to_owned(), directories),
             ("90-oncegate.conf".to_owned(), SYSCTLS.to_owned()),
             ("oncegate-bbr.conf".to_owned(), MODULES.to_owned()),
             ("install.sh".to_owned(), INSTALLER.to_owned()),
@@ -236,7 +240,7 @@ fn process(args: &InitArgs, id: usize) -> String {
         format!("    {{ id = {id}, addr = \"{addr}\", region = {region}{zone} }},\n")
     };
     let peers: String = nodes.iter().zip(1..).map(peer).collect();
-    let (own, data_dir) = (&nodes[id - 1].addr, Path::new(&args.data_dir).join(id.to_string()));
+    let (own, data_dir) = (&nodes[id - 1].addr, data_dir(args, id));
     // Many hosts resolve their own name to a loopback address, which peers could not reach.
     let listen = match own.host_name() {
         Some(_) if !is_loopback(own) => format!("[::]:{}", own.socket_or_unspecified().port()),

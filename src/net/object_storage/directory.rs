@@ -2,13 +2,17 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::fcntl::{OFlag, openat};
+use nix::sys::stat::Mode;
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
+use rustix::process::geteuid;
 
 /// The age at which an unfinished file is taken to be left over from a crash.
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
@@ -44,6 +48,30 @@ pub(super) async fn open(
         Ok(Arc::new(store.with_fsync(true)))
     };
     tokio::task::spawn_blocking(open).await?
+}
+
+/// Gives an object that root has written, as in a restore, to the user whose backup this is. The
+/// nodes could not read it otherwise. If that fails, they report the object themselves.
+pub(super) async fn keep_owner(root: &Path, name: String) {
+    if !geteuid().is_root() {
+        return;
+    }
+    let root = root.to_owned();
+    let hand_over = move || -> io::Result<()> {
+        let index = fs::metadata(root.join("index"))?;
+        if index.uid() == 0 {
+            return Ok(());
+        }
+        // That user controls the directory, so no link in it is followed.
+        let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+        let mut entry = OwnedFd::from(File::open(&root)?);
+        for part in name.split('/') {
+            entry = openat(&entry, part, flags, Mode::empty())?;
+            fchown(&entry, Some(index.uid()), Some(index.gid()))?;
+        }
+        Ok(())
+    };
+    drop(tokio::task::spawn_blocking(hand_over).await);
 }
 
 /// Whether nothing has created `root` yet. A dangling link on the way shows a missing mount.

@@ -61,14 +61,42 @@ def scrape(host, nodes):
     lab.until("Prometheus has scraped every node", reports_every_certificate)
 
 
+def check_installer() -> None:
+    """Only a first installation creates a store, and only once its volumes are there."""
+    host = lab.Host("spare")
+    connect(host, [host])
+    host.shell("oncegate cluster init a --folders --node spare:7101=eu --backup /var/lib/backup")
+    store = host.path("/var/lib/oncegate/1")
+
+    def refuses(words: str) -> None:
+        output = host.shell("! node-1/install.sh 2>&1")
+        assert words in output and "systemctl start" not in output, output
+        assert not store.exists()
+
+    host.write("/etc/fstab", "/dev/vdb /var/lib/oncegate ext4 nofail\n")
+    refuses("nothing is mounted on /var/lib/oncegate")
+    host.shell("mkdir /var/lib/oncegate && mount -t tmpfs none /var/lib/oncegate")
+    refuses("the backup directory does not exist")
+
+    host.write(UNIT, "Type=exec")
+    assert "created an empty store" in host.shell("mkdir /var/lib/backup && node-1/install.sh")
+    assert "already has a store" in host.shell("node-1/install.sh")
+    assert host.shell("stat -c %U /var/lib/backup") == "oncegate\n"
+    assert host.path(f"{UNIT}.previous").read_text() == "Type=exec"
+
+    host.shell("umount /var/lib/oncegate && rm /etc/fstab")
+    refuses("is not prepared")
+
+
 def scenario():
+    check_installer()
     workstation = lab.Host("workstation")
     nodes = [lab.Host(f"node{number}.internal") for number in (1, 2, 3)]
     connect(workstation, nodes)
     (block,) = lab.shell_blocks("deploy.md", "Create a cluster")
     install, done, verify = block.partition("done\n")
     output = workstation.shell(install + done)
-    assert output.endswith("fine\nsystemctl enable --now oncegate\n" * 3), output
+    assert output.count("created an empty store") == output.count("systemctl start") == 3, output
     # A renewed certificate must work beside the generated ones.
     workstation.shell("deploy/certificate.sh node-3 node3.internal")
     for file in ("node-3.pem", "node-3.key"):

@@ -4,6 +4,7 @@ mod memory_limit;
 mod moves;
 mod redeploys;
 mod restarts;
+mod service;
 mod volumes;
 
 use std::fs::{self, File};
