@@ -3,6 +3,7 @@
 # architecture it takes the static one, which runs on every distribution.
 #
 # usage: packaging/npm.sh OUTDIR ARCHIVE...
+# Environment: FAST=1 compresses less.
 set -euo pipefail
 (($# >= 2)) || { echo "usage: $0 OUTDIR ARCHIVE..." >&2 && exit 2; }
 out=$(realpath -m "$1") root=$(realpath "$(dirname "$0")/..")
@@ -23,9 +24,18 @@ for archive in "${@:2}"; do
     packed[$platform]=$kind
     fields+=(["os[]=$os"]=1 ["cpu[]=${npm_cpu[$machine]:-$machine}"]=1)
     mkdir -p "$stage/bin/$platform"
-    tar -xzf "$archive" -C "$stage/bin/$platform" --strip-components 1 "$name/oncegate"
+    tar -xzf "$archive" -C "$stage/bin/$platform" --strip-components 1 "$name"/{oncegate,THIRD-PARTY-NOTICES}
 done
 [[ ${packed[*]} =~ musl|darwin ]] || fields+=(["libc[]=glibc"]=1)
 env -C "$stage" npm pkg set "version=$version" "${!fields[@]}"
 mkdir -p "$out"
-env -C "$stage" npm pack --loglevel error --pack-destination "$out"
+
+# This is the layout of `npm pack`, whose compression cannot be lowered.
+level=9
+[[ ${FAST-} != 1 ]] || level=1
+chmod +x "$stage/launcher.sh"
+find "$stage" -type f -printf '%P\n' | LC_ALL=C sort |
+    tar -cC "$stage" --format=ustar --transform 's,^,package/,' --owner=0 --group=0 --numeric-owner \
+        --mode=u=rwX,go=rX --mtime="@${SOURCE_DATE_EPOCH:-$(date +%s)}" --files-from - |
+    gzip -n "-$level" >"$out/oncegate-server-$version.tgz"
+echo "oncegate-server-$version.tgz"

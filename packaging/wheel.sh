@@ -3,6 +3,7 @@
 # that is static, needs its target and version.
 #
 # usage: packaging/wheel.sh OUTDIR BINARY [TARGET VERSION]
+# Environment: FAST=1 compresses less. NOTICES names the output of notices.py, if you have it.
 set -euo pipefail
 (($# == 2 || $# == 4)) || { echo "usage: $0 OUTDIR BINARY [TARGET VERSION]" >&2 && exit 2; }
 out=$(realpath -m "$1") binary=$(realpath -e "$2")
@@ -21,11 +22,12 @@ PATH=${ONCEGATE_TOOLS:-$PWD/.oncegate/tools}/packaging/bin:$PATH
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 
-cp LICENSE packaging/README.md packaging/wheel/* "$stage"
+cp LICENSE packaging/README.md packaging/wheel/*.* "$stage"
 install "$binary" "$stage/oncegate"
-ONCEGATE_VERSION=$version python -m build --quiet --no-isolation --wheel "$stage"
-wheel tags --remove --platform-tag "$tag" "$stage"/dist/*.whl
+if [[ -n ${NOTICES-} ]]; then cat "$NOTICES"; else packaging/notices.py "$target"; fi >"$stage/THIRD-PARTY-NOTICES"
+ONCEGATE_VERSION=$version ONCEGATE_PLATFORM=$tag python -m build --quiet --no-isolation --wheel "$stage"
 if [[ $tag == linux_* ]]; then
+    [[ ${FAST-} != 1 ]] || export AUDITWHEEL_ZIP_COMPRESSION_LEVEL=0
     # auditwheel chooses the manylinux tag from the glibc symbols that the binary uses.
     auditwheel repair --wheel-dir "$out" "$stage"/dist/*.whl
 else

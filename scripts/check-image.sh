@@ -5,6 +5,7 @@
 # usage: scripts/check-image.sh [BINARY [BUILDAH_BUILD_OPTION...]]     (as root)
 #   BINARY  replaces the stage that compiles, as in a release
 # Environment: BUILDAH_ISOLATION=chroot and STORAGE_DRIVER=vfs need no container runtime.
+#              NOTICES names the output of packaging/notices.py, if you have it.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
 work=$(mktemp -d) image=localhost/oncegate-check-$$ container='' server='' api=''
@@ -19,6 +20,8 @@ trap 'stop; [[ -z $api ]] || kill "$api"; buildah rmi "$image" >/dev/null || tru
 options=()
 if (($#)); then
     install -D "$1" "$work/build/src/target/optimized/dist/oncegate"
+    if [[ -n ${NOTICES-} ]]; then cat "$NOTICES"; else "$root/packaging/notices.py"; fi \
+        >"$work/build/src/THIRD-PARTY-NOTICES"
     options=(--build-context "build=$work/build" "${@:2}")
 fi
 buildah build "${options[@]}" --file "$root/deploy/Containerfile" --tag "$image" "$root"

@@ -61,6 +61,7 @@ jobs:
       - uses: actions/download-artifact@v5
         with: { pattern: binary-*, path: binaries, merge-multiple: true }
       - run: rustup toolchain install && cargo install --locked mdbook --version '^0.5'
+      - run: sudo apt-get update && sudo apt-get install -y musl rpm
       - name: Name the repository, which trusted publishing compares with its own
         run: npm pkg set "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
         working-directory: packaging/npm
@@ -69,7 +70,8 @@ jobs:
           for file in binaries/*; do all+=(--with "${file#*/}=$file"); done
           scripts/release.sh --binary binaries/x86_64-unknown-linux-gnu "${all[@]}" --out release
           scripts/release/check-packages.sh --binary binaries/x86_64-unknown-linux-gnu
-          sudo scripts/check-image.sh binaries/x86_64-unknown-linux-gnu
+          packaging/notices.py >notices
+          sudo NOTICES=notices scripts/check-image.sh binaries/x86_64-unknown-linux-gnu
       - uses: actions/upload-artifact@v4
         with: { name: release, path: release }
 
@@ -90,6 +92,13 @@ jobs:
           scripts/release/check-dev.sh "$PWD/wheel/bin/oncegate-server"
           npm install --global --prefix npm ./release/*.tgz
           scripts/release/check-dev.sh "$PWD/npm/bin/oncegate-server"
+      - name: Run from the .deb and the .rpm
+        if: runner.os == 'Linux'
+        run: |
+          sudo apt-get install -y ./release/*_"$(dpkg --print-architecture)".deb
+          scripts/release/check-dev.sh /usr/bin/oncegate
+          docker run --rm --volume "$PWD:/src" redhat/ubi8 sh -ec 'dnf install -y /src/release/*."$(uname -m)".rpm
+            /src/scripts/release/check-dev.sh /usr/bin/oncegate'
       - name: Run on Alpine and RHEL 8
         if: runner.os == 'Linux'
         run: |

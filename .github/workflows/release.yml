@@ -95,10 +95,12 @@ jobs:
       - uses: actions/download-artifact@v5
         with: { pattern: binary-*-gnu, path: binaries, merge-multiple: true }
       - uses: docker/setup-qemu-action@v3
+      - run: rustup toolchain install
       - name: Build the image for both architectures, around the released binaries
         run: |
           for pair in x86_64:amd64 aarch64:arm64; do
             install -D "binaries/${pair%:*}-unknown-linux-gnu" "$RUNNER_TEMP/build/src/target/optimized/dist/oncegate"
+            packaging/notices.py "${pair%:*}-unknown-linux-gnu" >"$RUNNER_TEMP/build/src/THIRD-PARTY-NOTICES"
             buildah build --platform "linux/${pair#*:}" --build-context "build=$RUNNER_TEMP/build" \
               --file deploy/Containerfile --manifest oncegate .
           done

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Checks that the committed tree packages, and that `cargo install --git`, the release archive, the
 # wheel and the npm package each give a binary that runs `oncegate dev` outside the checkout. Also
-# checks that every released package name resolves as a git dependency.
+# checks the .deb and the .rpm, which needs root or sudo, and that every released package name
+# resolves as a git dependency.
 #
 # usage: scripts/release/check-packages.sh [--release | --binary FILE]
 #   (default)  install with the dev profile, which reuses the dependencies in the target directory
@@ -25,6 +26,10 @@ fail() {
 }
 
 check_dev() { scripts/release/check-dev.sh --no-restart "$@"; }
+
+check_notices() { # DIRECTORY
+    grep -rqs --include THIRD-PARTY-NOTICES '^ring ' "$1" || fail "$1 lacks the licence notices"
+}
 
 # Resolves the named packages as git dependencies of a new project, without compiling them.
 check_git_dependencies() {
@@ -59,9 +64,9 @@ if [[ -z $binary ]]; then
     check_dev "$binary"
 fi
 
-# Symbols would only make the three packages slower to compress.
+# Symbols would only make the packages slower to compress.
 strip -o "$work/stripped" "$binary"
-archive=$(scripts/release.sh --binary "$work/stripped" --out "$work")
+archive=$(FAST=1 scripts/release.sh --binary "$work/stripped" --out "$work")
 env -C "$work" sha256sum --check --quiet "$archive.sha256"
 tar -xzf "$archive" -C "$work"
 [[ -x ${archive%.tar.gz}/deploy/certificate.sh ]] || fail "the archive lacks deploy/"
@@ -74,3 +79,13 @@ check_dev "${ONCEGATE_TOOLS:-$PWD/.oncegate/tools}/packaging/bin/uvx" --quiet --
 # npx does not pass SIGTERM on, so the installed command is the one that serves.
 env -C "$work" npx --yes --offline --package "$work"/*.tgz oncegate-server --version
 check_dev "$npm_config_cache"/_npx/*/node_modules/.bin/oncegate-server
+
+for installed in "${archive%.tar.gz}" "$UV_CACHE_DIR" "$npm_config_cache/_npx"; do
+    check_notices "$installed"
+done
+
+as_root=()
+((EUID == 0)) || as_root=(sudo)
+for package in "$work"/*.deb "$work"/*.rpm; do
+    "${as_root[@]}" scripts/release/check-linux-package.sh "$package"
+done
