@@ -10,7 +10,7 @@ use lsm_tree::Slice;
 use tokio::sync::Notify;
 
 use super::backlog::{Backlog, BacklogCounter};
-use super::due::DueFloor;
+use super::due::{DueFloor, Place};
 use super::flusher::FlushSignal;
 use super::keys::{self, Index, Kind};
 use super::store::{Batch, Probe, Tree, TreeId};
@@ -64,8 +64,8 @@ pub(super) struct Generations {
 struct Entries {
     /// Time and name, earliest first.
     entries: Vec<(u64, Vec<u8>)>,
-    /// The earliest time seen in the tree, even if its entry was not returned.
-    earliest_stored: Option<u64>,
+    /// The earliest place seen in the tree, even if its entry was not returned.
+    earliest_stored: Option<Place>,
     /// A lower bound on the due times in the write buffer.
     earliest_buffered: Option<u64>,
 }
@@ -157,10 +157,11 @@ impl ShardRecords {
         limit: usize,
     ) -> Result<Vec<(u64, Vec<u8>)>, RecordsError> {
         let shard = &self.shard;
-        shard.due.search(|from_ms| {
-            let found = shard.entries(Index::Due, (from_ms, &[]), until_ms, limit)?;
-            let earliest = found.earliest_stored.into_iter().chain(found.earliest_buffered).min();
-            Ok((found.entries, earliest.unwrap_or(until_ms.max(from_ms))))
+        shard.due.search(|from| {
+            let found = shard.entries(Index::Due, (from.0, &from.1), until_ms, limit)?;
+            let buffered = found.earliest_buffered.map(|time_ms| (time_ms, Vec::new()));
+            let earliest = found.earliest_stored.into_iter().chain(buffered).min();
+            Ok((found.entries, earliest.unwrap_or_else(|| from.max((until_ms, Vec::new())))))
         })
     }
 
@@ -362,7 +363,11 @@ impl Shard {
         let added = added.filter_map(|(key, _)| keys::index_parts(key));
         let mut entries: Vec<_> = added.map(|(time_ms, name)| (time_ms, name.to_vec())).collect();
         let start = keys::index(index, from.0, from.1).to_vec();
-        let end = Kind::Index(index).range().end;
+        let end = match until_ms.checked_add(1) {
+            // The next live term may lie behind the tombstones of every record that has expired.
+            Some(next) if index == Index::Term => keys::index(index, next, &[]).to_vec(),
+            _ => Kind::Index(index).range().end,
+        };
         let (mut stored, mut earliest_stored) = (0, None);
         for entry in tree.range(start..end) {
             let (key, _) = entry?;
@@ -370,7 +375,7 @@ impl Shard {
             if buffer.contains_key(&key) {
                 continue;
             }
-            earliest_stored = earliest_stored.or(Some(time_ms));
+            earliest_stored.get_or_insert_with(|| (time_ms, name.to_vec()));
             if time_ms > until_ms || stored == limit {
                 break;
             }
