@@ -24,6 +24,17 @@ def operation(match: str, **settings: object) -> str:
     return "\n[[operation]]\n" + toml({"match": match, **settings})
 
 
+def first_policy(**defaults: object) -> str:
+    """The README's policy, with further defaults. Any credential belongs to the tenant `app`."""
+    callers = ["header:Authorization", "cookie:sessionid"]
+    passthrough = toml({"tenant": "app", "from": callers, "credentials": "rotating"})
+    settings = toml({"scope": "account", "on_unknown": "expire", **defaults})
+    payments = operation(
+        "POST /payments", money=True, references=["/order_id"], store={"500": "unknown"}
+    )
+    return f"\n[auth.passthrough]\n{passthrough}\n[defaults]\n{settings}{payments}"
+
+
 def with_admin(policy: str) -> str:
     admin = {"name": "rig", "role": "operator", "token_sha256": _digest(ADMIN_TOKEN)}
     return f"{policy}\n[[admin]]\n{toml(admin)}"

@@ -11,19 +11,8 @@ from rig.cluster import PLAIN, Setup
 
 from .scene import Kind, Scene
 
-# The first guide's policy. Its clients wait for as long as the API may take.
-FIRST_POLICY = """
-[auth.passthrough]
-tenant = "app"
-from = ["header:Authorization"]
-credentials = "rotating"
-
-[defaults]
-scope = "account"
-on_unknown = "expire"
-answer_within = "70s"
-"""
-FIRST_POLICY += files.operation("POST /payments", money=True)
+# Its clients wait for as long as the API may take.
+FIRST_POLICY = files.first_policy(answer_within="70s")
 FIRST_POLICY += files.operation("POST /reports", max_snapshot="1MiB")
 
 NODE = replace(PLAIN, nodes=1, has_own_api=True, policy=FIRST_POLICY)

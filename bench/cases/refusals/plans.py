@@ -21,17 +21,6 @@ FLOOD_EVERY = 5
 PAYMENTS = Load(10 / 3, 20_000)
 SMALL_PAYMENTS = Load(10 / 3, 2000)
 
-PASSTHROUGH = """
-[auth.passthrough]
-tenant = "app"
-from = ["header:Authorization"]
-credentials = "rotating"
-
-[defaults]
-scope = "account"
-on_unknown = "expire"
-"""
-
 
 @dataclass(frozen=True)
 class Plan:
@@ -46,8 +35,8 @@ class Plan:
 
     def setup(self) -> Setup:
         tenants = files.tenant() + files.tenant("other", OTHER_KEY)
-        policy = tenants if self.has_tenants else PASSTHROUGH
-        policy += files.operation("POST /payments", money=True)
+        payments = files.operation("POST /payments", money=True)
+        policy = tenants + payments if self.has_tenants else files.first_policy()
         policy += files.operation("POST /exports", max_snapshot="1MiB")
         return Setup(
             policy=policy,

@@ -1,0 +1,1 @@
+"""An operator's tasks on a cluster that holds millions of keys."""

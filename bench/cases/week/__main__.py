@@ -1,0 +1,133 @@
+"""Times a lookup, a rebuild, a restore, and payments while keys expire, at two sizes of a cluster.
+
+Three nodes under the README's policy get --keys keys through their gateways, and three others a
+tenth of that. The keys that expire belong to one more route, whose retention is --seconds. They
+expire as fast as the nodes could store them. A million keys need about 8 GB of disk.
+"""
+
+import asyncio
+import json
+import sys
+import time
+import uuid
+from argparse import Namespace
+from collections.abc import Awaitable
+from typing import NamedTuple
+
+from rig import command, table
+from rig.clients import Clients, Load, percentile
+from rig.closed_loop import lasting, times
+from rig.store import Order, Site
+
+from .shop import EXPIRING_PATH, LASTING_PATHS, Shop
+
+PAYMENTS = Load(rate=50, handler_seconds=(0,))
+SAMPLES = 10
+
+LOOKUP_SECONDS_MAX = 1
+RESTORE_TO_REBUILD_MAX = 1.5
+
+
+class Result(NamedTuple):
+    keys: int
+    lookup: float
+    rebuild: float
+    restore: float
+    quiet_p99: float
+    expiring_p99: float
+    expired: int
+
+    def meets_targets(self) -> bool:
+        is_restore_fast = self.restore <= RESTORE_TO_REBUILD_MAX * self.rebuild
+        return is_restore_fast and self.lookup < LOOKUP_SECONDS_MAX
+
+    def cells(self) -> list[str]:
+        return [
+            f"{self.keys:,}",
+            f"{self.lookup:.2f} s",
+            f"{self.rebuild:.1f} s",
+            f"{self.restore:.1f} s",
+            f"{1000 * self.quiet_p99:.0f} ms",
+            f"{1000 * self.expiring_p99:.0f} ms",
+            f"{self.expired:,}",
+        ]
+
+
+async def timed(work: Awaitable[object]) -> float:
+    began = time.monotonic()
+    await work
+    return time.monotonic() - began
+
+
+async def responses_to(shop: Shop, orders: list[Order]) -> list[bytes]:
+    """A drill's nodes never become ready, so this does not wait for the load balancer."""
+    shop.withdrawn.clear()
+    responses = [await shop.attempt("A", order) for order in orders]
+    if failed := [response for response in responses if response.status != 201]:
+        raise RuntimeError(f"a request has failed: {failed[0]}")
+    return [response.body for response in responses]
+
+
+async def p99_of_payments(shop: Shop, seconds: int) -> float:
+    clients = Clients(shop, PAYMENTS)
+    await clients.pay_for(seconds)
+    if failed := [payment for payment in clients.payments if not payment.succeeded]:
+        raise RuntimeError(f"{len(failed)} payments have failed: {failed[0].failures}")
+    if reason := clients.why_invalid():
+        print(f"warning: a p99 is invalid, because {reason}", file=sys.stderr)
+    return percentile(clients.payments, 99)
+
+
+async def replace_third_node(shop: Shop) -> None:
+    await shop.add_node()
+    await shop.cli(1, "cluster", "remove-node", "--id=3", "--wait=1h")
+
+
+async def measure(options: Namespace, keys: int) -> Result:
+    async with Shop(options.binary, Site("week", options.logs), options.seconds) as shop:
+        paths = LASTING_PATHS * (SAMPLES // len(LASTING_PATHS))
+        samples = [Order(str(uuid.uuid4()), 0, 0, path=path) for path in paths]
+        first_responses = await responses_to(shop, samples)
+        seconds = await timed(shop.fill(LASTING_PATHS, times(keys)))
+        print(f"stored {keys:,} keys in {seconds:.0f} s", file=sys.stderr)
+
+        await shop.wait_backed_up()
+        quiet_p99 = await p99_of_payments(shop, options.seconds)
+        lookups = [await timed(shop.cli(1, "records", "show", order.key)) for order in samples]
+
+        has_time, has_keys = lasting(options.seconds), times(keys)
+        retention = asyncio.create_task(asyncio.sleep(options.seconds))
+        expired = await shop.fill((EXPIRING_PATH,), lambda: has_time() and has_keys())
+        await retention
+        expiring_p99 = await p99_of_payments(shop, options.seconds)
+
+        await shop.lose(3)
+        rebuild = await timed(replace_third_node(shop))
+
+        await shop.wait_backed_up()
+        await shop.start_anew()
+        began = time.monotonic()
+        restored = json.loads(await shop.drill())["records"]
+        restore = time.monotonic() - began
+        if restored < keys or await responses_to(shop, samples) != first_responses:
+            raise RuntimeError(f"the restore of {restored:,} records has lost keys")
+
+    return Result(keys, max(lookups), rebuild, restore, quiet_p99, expiring_p99, expired)
+
+
+async def main(options: Namespace) -> bool:
+    tasks = "Slowest lookup", "Rebuild", "Restore"
+    table.heading("Keys", *tasks, "p99 of payments", "While keys expire", "Expiring keys")
+    for keys in (max(1, options.keys // 10), options.keys):
+        result = await measure(options, keys)
+        table.row(*result.cells())
+    return bool(options.no_targets) or result.meets_targets()
+
+
+if __name__ == "__main__":
+    parser = command.parser("week", __doc__)
+    add = parser.add_argument
+    add("--keys", type=command.positive, default=5_000_000, help="in the larger cluster")
+    add("--seconds", type=command.positive, default=60, help="of payments, for each p99")
+    add("--no-targets", action="store_true", help="passes however slow the tasks are")
+    command.run(main(parser.parse_args()))
