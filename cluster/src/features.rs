@@ -90,8 +90,12 @@ pub const RELEASE_0_8: u16 = 12;
 /// Adds the sections, policy settings and peer messages of release 0.9.0.
 pub const RELEASE_0_9: u16 = 13;
 
+/// Adds process IDs to the peer handshake, batches to restores, and early matches to the cursors of
+/// searches.
+pub const RELEASE_0_9_OPERATIONS: u16 = 14;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = RELEASE_0_9;
+pub const SUPPORTED: u16 = RELEASE_0_9_OPERATIONS;
 
 /// The active version as one process knows it. Clones share it.
 #[derive(Clone, Default)]

@@ -93,6 +93,7 @@ pub(crate) use self::progress::Progress;
 use self::quorum::has_applied_own_entry;
 pub(crate) use self::record_store::{ApplyError, tallies, tenant_tallies, tenant_tally};
 pub use self::search::SearchPage;
+pub(crate) use self::search::without_content;
 use self::state_machine::{Position, StateMachine};
 use self::types::{Applied, EncodedBatch, FanOut, TypeConfig};
 use crate::clock::ClockGuard;

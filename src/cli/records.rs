@@ -7,6 +7,7 @@ mod export;
 mod forgotten;
 mod list;
 mod next;
+mod read;
 mod session;
 mod steer;
 mod steps;
@@ -219,9 +220,9 @@ pub(super) fn run(args: &RecordsArgs) -> Result<(), CliError> {
     match &args.command {
         RecordsCommand::List(args) => list::run(args),
         RecordsCommand::Export(args) => export::run(args),
-        RecordsCommand::Show(args) => summary::show(read(args)?, args.api.json),
+        RecordsCommand::Show(args) => read::show(args),
         RecordsCommand::Get(args) => {
-            summary::print_json(read(args)?, args.api.json);
+            summary::print_json(read::document(args)?, args.api.json);
             Ok(())
         }
         RecordsCommand::Resolve(args) => resolve(args),
@@ -249,14 +250,6 @@ pub(super) fn run(args: &RecordsArgs) -> Result<(), CliError> {
             Ok(())
         }
     }
-}
-
-fn read(args: &ReadArgs) -> Result<Value, CliError> {
-    let mut members = args.which.members();
-    if let Some(value) = &args.value {
-        members.insert("record".into(), list::only_match(&args.api, value)?);
-    }
-    args.api.get("/v1/admin/record", &members)
 }
 
 fn resolve(args: &ResolveArgs) -> Result<(), CliError> {

@@ -12,6 +12,7 @@ mod no_callers;
 pub(crate) mod reserved;
 pub(crate) mod route_lists;
 pub(super) mod routes;
+mod scopes;
 pub(crate) mod services;
 pub(super) mod tenant_blocks;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Instant;
 
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 use protocol::RecordName;
 use protocol::internal::next::RETRIED;
@@ -13,8 +14,8 @@ use super::RecordClient;
 use crate::control::queries::{Answer, Query, StatusQuery};
 use crate::control::stored::StoredQuery;
 use crate::error::SubmitError;
-use crate::raft::SearchPage;
 use crate::raft::recent::RecentQuery;
+use crate::raft::{SearchPage, without_content};
 use crate::types::ShardId;
 
 impl RecordClient<'_> {
@@ -58,6 +59,31 @@ impl RecordClient<'_> {
     ) -> Result<SearchPage, SubmitError> {
         let query = Query::WithTerms { terms: vec![RETRIED, SCHEDULED], after };
         self.search_in(shards, &query, deadline).await
+    }
+
+    /// The records that have these names, read through the log and reduced as in any search.
+    pub async fn named(
+        self,
+        names: Vec<RecordName>,
+        deadline: Instant,
+    ) -> Result<SearchPage, SubmitError> {
+        let reads = names.into_iter().map(|name| async move {
+            let found = self.read(&name, deadline).await;
+            found.map(|found| Some((name, without_content(found.record?))))
+        });
+        let records = try_join_all(reads).await?.into_iter().flatten().collect();
+        Ok(SearchPage { records, ..SearchPage::default() })
+    }
+
+    /// The first name in `shard` that sorts after the bytes `after`.
+    pub async fn name_after(
+        self,
+        shard: ShardId,
+        after: Option<Bytes>,
+        deadline: Instant,
+    ) -> Result<Option<RecordName>, SubmitError> {
+        let page = self.0.records_after(shard, after, 0, 0, deadline).await?;
+        Ok(page.entries.first().map(|(name, _)| RecordName::from_bytes(name.to_vec())))
     }
 
     /// The shards that this process leads.

@@ -114,7 +114,7 @@ fn needs_scan(record: &Record) -> bool {
         || matches!(record, Record::Live(it) if it.lineage.is_some() || it.trail().is_some())
 }
 
-pub(super) fn without_content(mut record: Record) -> Record {
+pub(crate) fn without_content(mut record: Record) -> Record {
     if let Record::Live(generation) = &mut record
         && let State::Done { revisions, .. } = &mut generation.state
     {

@@ -4,21 +4,26 @@
 //! operations that list references. The indeterminate queue is read next, because it is short and
 //! its derived keys are not indexed. The remaining records can only be scanned.
 //!
+//! A scan takes minutes in a large store, so the first page starts with *early* matches: the
+//! records that a key names, and the requests that are being retried. Their stages leave them out.
+//!
 //! A list of unfinished requests has two stages: the queue, and those that are being retried.
+
+mod by_name;
+mod cursor;
 
 use std::time::{Duration, Instant};
 
-use aes_gcm_siv::aead::Aead;
-use aes_gcm_siv::{Aes256GcmSiv, KeyInit, Nonce};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use cluster::failpoint::is_armed;
+use cluster::features::RELEASE_0_9_OPERATIONS;
 use cluster::internal::SearchPage;
 use protocol::internal::Record;
 use protocol::{IdempotencyKey, RecordName, Scope, Timestamp};
-use sha2::{Digest, Sha256};
 
+use self::cursor::{Cursor, EARLY_MAX, Stage};
 use super::record_filter::{LIST_MAX, ListQuery};
 use crate::api::claims::SUBMIT_TIMEOUT;
+use crate::config::Policy;
 use crate::problem::{Code, Problem, instance};
 use crate::service::backend::Store;
 use crate::service::details::{Details, Kind, term};
@@ -33,27 +38,28 @@ const TIME_MAX: Duration = Duration::from_millis(800);
 /// index. A larger one is scanned for them only on request.
 const SMALL_STORE_BYTES: u64 = 16 << 20;
 
-/// The numbers are part of cursors.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    Index = 0,
-    Queue = 1,
-    Scan = 2,
-    Retried = 3,
-}
-
-/// The last record that a stage has examined. The time counts only in the queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Cursor {
-    stage: Stage,
-    after: Option<(Timestamp, RecordName)>,
-}
+/// Early matches only save time, so a search goes on without them if a shard does not respond.
+const EARLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A value that a record must have, as one of these kinds.
 type Needle<'a> = (&'static [Kind], &'a str);
 
 /// The records of one step, and the position after it unless its stage has ended.
 type Step = (Vec<(RecordName, Record)>, Option<(Timestamp, RecordName)>);
+
+/// The result of one call.
+pub(super) struct Page {
+    pub(super) records: Vec<(RecordName, Record)>,
+    pub(super) next: Option<String>,
+    /// Whether only the scan is left, and no record in it has the value as its client's key.
+    pub(super) has_all_keys: bool,
+}
+
+impl Page {
+    pub(super) fn new(records: Vec<(RecordName, Record)>, next: Option<String>) -> Self {
+        Self { records, next, has_all_keys: false }
+    }
+}
 
 pub(super) struct Search<'a> {
     backend: &'a Store,
@@ -75,38 +81,113 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// Returns up to `limit` matching records that `accepts` also accepts, and the next cursor.
+    /// Returns up to `limit` matching records that `accepts` also accepts.
     pub(super) async fn run(
         &self,
         limit: usize,
+        accepts: impl FnMut(&RecordName, &Record) -> bool,
+    ) -> Result<Page, Problem> {
+        let cursor = match &self.query.after {
+            Some(text) => Cursor::open(text, self.backend, self.stages()).ok_or_else(|| {
+                Problem::invalid("\"after\" must be this search's \"next\" cursor")
+            })?,
+            None => Cursor::at(self.stages()[0]),
+        };
+        self.fill(cursor, Vec::new(), limit, accepts).await
+    }
+
+    /// Like [`Self::run`], but a first page starts with the early matches.
+    pub(super) async fn run_with_early_matches(
+        &self,
+        policy: &Policy,
+        limit: usize,
         mut accepts: impl FnMut(&RecordName, &Record) -> bool,
-    ) -> Result<(Vec<(RecordName, Record)>, Option<String>), Problem> {
-        let first = Cursor { stage: self.stages()[0], after: None };
-        let mut cursor = self.query.after.as_deref().map_or(Ok(first), |it| self.open(it))?;
-        let (started, mut found) = (Instant::now(), Vec::new());
-        loop {
+    ) -> Result<Page, Problem> {
+        // An earlier release could not continue from the cursor.
+        let is_supported = matches!(self.backend, Store::Cluster(..))
+            && self.backend.supports(RELEASE_0_9_OPERATIONS);
+        if !is_supported || self.query.after.is_some() || self.stages()[0] != Stage::Index {
+            return self.run(limit, accepts).await;
+        }
+
+        let deadline = Instant::now() + EARLY_TIMEOUT;
+        let named = by_name::find(self.backend, policy, self.query, deadline);
+        let (named, retried) = tokio::join!(named, self.retried_matches(deadline));
+        let named = named.unwrap_or_default();
+
+        let mut cursor = Cursor::at(Stage::Index);
+        cursor.has_all_keys = named.is_complete;
+        let mut found = Vec::new();
+        for (name, record) in named.records.into_iter().chain(retried) {
+            let is_match = self.stage_of(&name, &record).is_some() && accepts(&name, &record);
+            if !is_match || cursor.was_early(&name) {
+                continue;
+            }
+            if found.len() == limit.min(EARLY_MAX) {
+                cursor.has_all_keys = false;
+                break;
+            }
+            cursor.note_early(&name);
+            found.push((name, record));
+        }
+        self.fill(cursor, found, limit, accepts).await
+    }
+
+    /// The requests that are being retried and that only the scan would find, as time allows.
+    async fn retried_matches(&self, deadline: Instant) -> Vec<(RecordName, Record)> {
+        let started = Instant::now();
+        let mut found = Vec::new();
+        let mut after = None;
+        while let Ok(mut page) = self.backend.retried(after, deadline).await {
+            page.records.retain(|(name, record)| self.stage_of(name, record) == Some(Stage::Scan));
+            found.append(&mut page.records);
+            after = page.next;
+            if after.is_none() || started.elapsed() >= TIME_WITH_RESULTS {
+                break;
+            }
+        }
+        found
+    }
+
+    /// Adds the matches after `cursor` to `found`, until the page is full or its time is over.
+    async fn fill(
+        &self,
+        mut cursor: Cursor,
+        mut found: Vec<(RecordName, Record)>,
+        limit: usize,
+        mut accepts: impl FnMut(&RecordName, &Record) -> bool,
+    ) -> Result<Page, Problem> {
+        let started = Instant::now();
+        'page: while found.len() < limit {
             let (records, next) = self.step(&cursor).await?;
             for (name, record) in records {
-                if self.stage_of(&name, &record) == Some(cursor.stage) && accepts(&name, &record) {
+                let is_match = self.stage_of(&name, &record) == Some(cursor.stage);
+                if is_match && !cursor.was_early(&name) && accepts(&name, &record) {
                     let since = record.indeterminate_since().unwrap_or_default();
                     cursor.after = Some((since, name.clone()));
                     found.push((name, record));
                     if found.len() == limit {
-                        return Ok((found, Some(self.seal(&cursor))));
+                        break 'page;
                     }
                 }
             }
-            let following = self.stages().iter().skip_while(|stage| **stage != cursor.stage).nth(1);
-            cursor = match (next, following) {
-                (Some(after), _) => Cursor { stage: cursor.stage, after: Some(after) },
-                (None, Some(stage)) => Cursor { stage: *stage, after: None },
-                (None, None) => return Ok((found, None)),
-            };
+
+            cursor.after = next;
             let time = if found.is_empty() { TIME_MAX } else { TIME_WITH_RESULTS };
-            if cursor.after.is_some() && started.elapsed() >= time {
-                return Ok((found, Some(self.seal(&cursor))));
+            if cursor.after.is_none() {
+                let following = self.stages().iter().skip_while(|it| **it != cursor.stage).nth(1);
+                let Some(stage) = following else { return Ok(Page::new(found, None)) };
+                cursor.stage = *stage;
+                if *stage == Stage::Scan && is_armed("page-before-scan") {
+                    break;
+                }
+            } else if started.elapsed() >= time {
+                break;
             }
         }
+
+        let has_all_keys = cursor.has_all_keys && cursor.stage == Stage::Scan;
+        Ok(Page { records: found, next: Some(cursor.seal(self.backend)), has_all_keys })
     }
 
     fn stages(&self) -> &'static [Stage] {
@@ -167,37 +248,6 @@ impl<'a> Search<'a> {
             None => Stage::Scan,
         })
     }
-
-    /// A cursor names a record that the admin may not be allowed to see, so it is encrypted.
-    fn cipher(&self) -> Aes256GcmSiv {
-        let digest = Sha256::new().chain_update(b"oncegate search cursors 1\0");
-        let key: [u8; 32] = digest.chain_update(self.backend.outline_secret()).finalize().into();
-        Aes256GcmSiv::new(&key.into())
-    }
-
-    fn seal(&self, cursor: &Cursor) -> String {
-        let mut plain = vec![cursor.stage as u8];
-        if let Some((since, name)) = &cursor.after {
-            plain.extend(since.as_millis().to_be_bytes().iter().chain(name.as_bytes()));
-        }
-        let sealed = self.cipher().encrypt(&Nonce::default(), &plain[..]);
-        URL_SAFE_NO_PAD.encode(sealed.expect("a cursor is far below 64 GiB"))
-    }
-
-    fn open(&self, text: &str) -> Result<Cursor, Problem> {
-        let cursor = || {
-            let sealed = URL_SAFE_NO_PAD.decode(text).ok()?;
-            let plain = self.cipher().decrypt(&Nonce::default(), &sealed[..]).ok()?;
-            let (stage, rest) = plain.split_first()?;
-            let stage = *self.stages().iter().find(|known| **known as u8 == *stage)?;
-            let after = rest.split_first_chunk().map(|(since, name)| {
-                let since = Timestamp::from_millis(u64::from_be_bytes(*since));
-                (since, RecordName::from_bytes(name.to_vec()))
-            });
-            Some(Cursor { stage, after })
-        };
-        cursor().ok_or_else(|| Problem::invalid("\"after\" must be this search's \"next\" cursor"))
-    }
 }
 
 /// Finds the record of `key` among the callers that have their own key spaces within `shared`.
@@ -218,7 +268,7 @@ pub(super) async fn of_only_caller(
                 .parts()
                 .is_some_and(|(mut scope, _)| scope.credential.take().is_some() && scope == *shared)
     };
-    match search.run(2, accepts).await {
+    match search.run(2, accepts).await.map(|page| (page.records, page.next)) {
         Ok((found, _)) if found.len() > 1 => {
             Err(Problem::invalid(format!("several callers used this key. To select one, {ADVICE}")))
         }

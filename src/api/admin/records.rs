@@ -24,7 +24,7 @@ use super::approval::{self, PendingApproval};
 use super::next::NextView;
 use super::progress::{ProgressView, progress};
 use super::record_filter::{Bounds, LIST_MAX, ListQuery};
-use super::record_search::{Search, first_match, needles, of_only_caller};
+use super::record_search::{Page, Search, first_match, needles, of_only_caller};
 use super::timeline::{AttemptRun, AttemptView, runs, timeline};
 use super::{RecordSelector, Target, id, named, recent_records};
 use crate::api::Api;
@@ -48,6 +48,10 @@ struct List<'a> {
     records: Vec<Item<'a>>,
     /// The next page's cursor, or `null` on the last page.
     next: Option<String>,
+    /// Set if only a scan is left, and no later page has a record whose client sent this key. The
+    /// value may still be another record's request ID, trace ID, reference or derived key.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_all_keys: bool,
 }
 
 /// A record with its identity.
@@ -153,7 +157,9 @@ pub(crate) struct DetailsView<'a> {
     pub(crate) references: BTreeMap<&'a str, &'a str>,
 }
 
-/// `GET /v1/admin/record`: the record, read through the log.
+/// `GET /v1/admin/record`: returns one record.
+///
+/// Without a passthrough `credential`, it searches briefly for the one caller that used the key.
 #[utoipa::path(
     get,
     path = "/v1/admin/record",
@@ -183,9 +189,12 @@ async fn show(api: &Api, target: &Target<'_>) -> Result<Option<Response>, Proble
     Ok(item.map(|item| rendered(&item)))
 }
 
-/// `GET /v1/admin/records`: the indeterminate records of the admin's tenants, oldest first; with
-/// `next`, all unfinished ones; or those in any state that are recent or have a reference, key,
-/// request ID, trace ID or status.
+/// `GET /v1/admin/records`: lists the indeterminate records, oldest first, or searches.
+///
+/// A search finds records in any state that are recent or have a reference, key, request ID, trace
+/// ID or status. Its results are unordered, and omit response headers and bodies. The filters
+/// `status` and `keeps_journal` scan all records. The filter `next` also lists the unfinished
+/// requests outside the queue, unless `state` is `indeterminate`.
 #[utoipa::path(
     get,
     path = "/v1/admin/records",
@@ -207,12 +216,17 @@ pub(in crate::api) async fn list(
     let accepts = |name: &RecordName, record: &Record| {
         bounds.admits(record) && with_match(&api, &admin, &query, name, record, |_| ()).is_some()
     };
-    let (found, next) = match Search::of(&api.backend, &query) {
-        Some(search) => search.run(bounds.limit, accepts).await?,
+    let Page { records: found, next, has_all_keys } = match Search::of(&api.backend, &query) {
+        Some(search) => search.run_with_early_matches(&api.policy, bounds.limit, accepts).await?,
         None if query.recent => {
-            (recent_records::list(&api.backend, &admin, &query, bounds.limit, accepts).await?, None)
+            let found = recent_records::list(&api.backend, &admin, &query, bounds.limit, accepts);
+            Page::new(found.await?, None)
         }
-        None => list_queue(&api.backend, &admin, &query, bounds.clone(), accepts).await?,
+        None => {
+            let (found, next) =
+                list_queue(&api.backend, &admin, &query, bounds.clone(), accepts).await?;
+            Page::new(found, next)
+        }
     };
     let targets = found.iter().map(|(name, _)| named(&api.policy, name.clone()));
     let targets: Vec<_> = targets.collect::<Result<_, _>>()?;
@@ -220,7 +234,7 @@ pub(in crate::api) async fn list(
     let records =
         Vec::from_iter(records.map(|((_, it), target)| with_approval(&api, target, now, Some(it))));
     let records = try_join_all(records).await?.into_iter().flatten().collect();
-    Ok(rendered(&List { records, next }))
+    Ok(rendered(&List { records, next, has_all_keys }))
 }
 
 /// An earlier release scans only the records that are not indexed, which would hide all others.

@@ -56,7 +56,7 @@ pub(crate) struct StepGroup {
     since: Option<String>,
 }
 
-/// `GET /v1/admin/records/steps`: the matching unfinished requests, counted by failing step.
+/// `GET /v1/admin/records/steps`: counts the unfinished requests by failing step and by actor.
 #[utoipa::path(
     get,
     path = "/v1/admin/records/steps",
@@ -83,11 +83,10 @@ pub(in crate::api) async fn step_groups(
             }
             false
         };
-        let (_, cursor) = match Search::of(&api.backend, &query) {
-            Some(search) => search.run(bounds.limit, count).await?,
-            None => list_queue(&api.backend, &admin, &query, bounds.clone(), count).await?,
+        query.after = match Search::of(&api.backend, &query) {
+            Some(search) => search.run(bounds.limit, count).await?.next,
+            None => list_queue(&api.backend, &admin, &query, bounds.clone(), count).await?.1,
         };
-        query.after = cursor;
         if query.after.is_none() || started.elapsed() >= COUNT_TIME {
             break;
         }

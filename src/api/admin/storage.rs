@@ -19,6 +19,8 @@ pub(crate) struct StorageView {
     pub(crate) state: String,
     /// The claims that a quota or a full disk has refused in the last five minutes.
     pub(crate) recent_refusals: u64,
+    /// An estimate of the keys in the cluster, including those that have just ended.
+    pub(crate) keys: Option<u64>,
     pub(crate) nodes: Vec<NodeStorageView>,
     /// The tenants that hold most and those that are closest to their quotas, largest first.
     pub(crate) tenants: Vec<TenantStorageView>,
@@ -85,6 +87,7 @@ impl StorageView {
         Self {
             state: state.to_owned(),
             recent_refusals: current.map(|report| report.recent_refusals).sum(),
+            keys: cluster_keys(client, &reports),
             nodes: reports.iter().map(|(id, report)| NodeStorageView::new(*id, report)).collect(),
             tenants,
         }
@@ -134,6 +137,19 @@ impl TenantStorageView {
             quota_usage,
         }
     }
+}
+
+/// Divides the nodes' keys by the copies that those nodes have of a shard.
+fn cluster_keys(client: &Client, reports: &BTreeMap<NodeId, StorageReport>) -> Option<u64> {
+    let metadata = client.meta().borrow().clone();
+    let shards = metadata.shards.iter().filter(|shard| !shard.replicas.is_empty());
+    let replicas = shards.clone().flat_map(|shard| &shard.replicas);
+    let reported = replicas.filter(|node| reports.contains_key(node)).count() as u64;
+
+    let keys = reports.values().map(|report| report.keys);
+    let estimate = (keys.clone().sum::<u64>() * shards.count() as u64).checked_div(reported);
+    // A replica that is being rebuilt lowers the sum.
+    estimate.max(keys.max())
 }
 
 fn pressure(reports: &BTreeMap<NodeId, StorageReport>) -> Pressure {

@@ -406,6 +406,7 @@ type RecordIdentity = {
 };
 
 type RecordPage = {
+  has_all_keys?: boolean;
   next?: string | null;
   records: Array<AdminRecord>;
 };
@@ -592,6 +593,7 @@ type StepView = {
 };
 
 type StorageView = {
+  keys?: number | null;
   nodes: Array<NodeStorageView>;
   recent_refusals: number;
   state: string;

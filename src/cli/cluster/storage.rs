@@ -6,7 +6,9 @@ use crate::api::responses::{NodeStorageView, StorageView, TenantStorageView};
 use crate::telemetry::text::printable;
 
 pub(super) fn lines(storage: &StorageView) -> String {
-    let mut lines = String::from_iter(storage.nodes.iter().map(node_line));
+    let total = storage.keys.map(|keys| format!("storage of the cluster: about {keys} keys\n"));
+    let mut lines = total.unwrap_or_default();
+    lines.extend(storage.nodes.iter().map(node_line));
     lines.extend(storage.tenants.iter().map(tenant_line));
     lines.extend(storage.tenants.iter().filter_map(quota_notice));
 

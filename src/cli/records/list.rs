@@ -6,6 +6,7 @@ use protocol::cause::Cause;
 use protocol::internal::next::Actor;
 use serde_json::{Value, json};
 
+use super::read::OTHERS_MAY_MATCH;
 use super::session::{Session, block_on};
 use crate::api::record_view::STATES;
 use crate::api::responses::{AdminRecord, ReconcilerView};
@@ -201,7 +202,7 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
         return Ok(());
     }
     let (mut records, (value, state)) =
-        (Vec::new(), (args.value.as_deref(), args.state.as_deref()));
+        (Vec::<Value>::new(), (args.value.as_deref(), args.state.as_deref()));
     let (scan, recent) = (args.scan.then_some("true"), args.recent.then_some("true"));
     let mut more = vec![("q", value), ("state", state), ("scan", scan), ("recent", recent)];
     let is_search = args.recent || value.is_some() || args.filters.is_search();
@@ -211,7 +212,11 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
     }
     let mut are_waiting = true;
     // A search may continue for long after its first results.
+    let mut notice = (is_search && !args.api.json).then_some(OTHERS_MAY_MATCH);
     let collect = |mut page: Vec<Value>| {
+        if let Some(notice) = notice.take_if(|_| page.is_empty() && !records.is_empty()) {
+            eprintln!("{notice}");
+        }
         for document in page.iter_mut().filter(|_| !args.api.json) {
             let listed = decode_record(document)?;
             are_waiting &= listed.record.state == "indeterminate";
@@ -234,23 +239,6 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
         None => println!("{} waiting", records.len()),
     }
     Ok(())
-}
-
-/// The ID of the one record that `records list VALUE` finds.
-pub(super) fn only_match(api: &ApiArgs, value: &str) -> Result<Value, CliError> {
-    let mut found = Vec::new();
-    Filters::default().fetch(api, &[("q", Some(value))], None, 2, |mut page| {
-        found.append(&mut page);
-        Ok(())
-    })?;
-    let problem = match &mut found[..] {
-        [only] => return Ok(json!(decode_record(only)?.named.record)),
-        [] => "no record has this reference, key, request ID or trace ID",
-        _ => {
-            "several records match; run `oncegate records list VALUE`, and choose one with --record"
-        }
-    };
-    Err(CliError::Message(problem.to_owned()))
 }
 
 fn print_record(listed: &AdminRecord<'_>, shows_every_state: bool) {

@@ -185,18 +185,25 @@ impl Policy {
         names_any && !options.rejects_unlisted
     }
 
-    /// Who may compete for the resources of a process.
-    pub(crate) fn rivals(&self) -> Rivals {
+    /// The tenants that the policy names outside of `[[tenant]]`.
+    pub(super) fn fixed_tenants(&self) -> BTreeSet<&str> {
         let options = &self.auth_options;
-        let mut tenants = BTreeSet::from_iter(self.tenants.iter().take(2).map(|each| &*each.name));
+        let mut tenants = BTreeSet::new();
         tenants.extend(self.with_unlisted().filter_map(|each| each.callers.tenant.as_deref()));
         tenants.extend(options.passthrough.iter().map(|passthrough| &*passthrough.tenant));
         tenants.extend(options.jwt.tenant.as_deref());
         if let Some(forward) = &options.forward
             && let ForwardTenant::Fixed(tenant) = &forward.tenant
         {
-            tenants.insert(tenant);
+            tenants.insert(&**tenant);
         }
+        tenants
+    }
+
+    /// Who may compete for the resources of a process.
+    pub(crate) fn rivals(&self) -> Rivals {
+        let mut tenants = self.fixed_tenants();
+        tenants.extend(self.tenants.iter().take(2).map(|each| &*each.name));
 
         Rivals {
             has_several_tenants: tenants.len() > 1 || self.accepts_unlisted_tenants(),

@@ -38,6 +38,16 @@ impl Store {
         }
     }
 
+    /// See [`RecordClient::named`]. The names are taken as they are stored.
+    pub(crate) async fn named(
+        &self,
+        names: Vec<RecordName>,
+        deadline: Instant,
+    ) -> Result<SearchPage, SubmitError> {
+        let Self::Cluster(client, _) = self else { return Ok(SearchPage::default()) };
+        self.decrypted(RecordClient(client).named(names, deadline).await?)
+    }
+
     fn decrypted(&self, mut page: SearchPage) -> Result<SearchPage, SubmitError> {
         if let Self::Cluster(_, encryption) = self {
             for (name, record) in &mut page.records {

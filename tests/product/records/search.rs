@@ -1,5 +1,6 @@
 //! Finds records in any state by reference, key, request ID or trace ID.
 
+mod by_name;
 mod property;
 
 use http::Method;

@@ -89,7 +89,7 @@ function processCard(process, resources) {
 const signed = (change, unit) => (change < 0 ? "−" : "+") + unit(Math.abs(change));
 
 /** @param {StorageView} storage */
-function storageCard({ nodes, recent_refusals: refusals }) {
+function storageCard({ keys: total, nodes, recent_refusals: refusals }) {
   const rows = nodes.map((node) => {
     const keys = signed(node.growth_keys_per_hour, (count) => plural(count, "key"));
     const values = [
@@ -104,7 +104,8 @@ function storageCard({ nodes, recent_refusals: refusals }) {
   });
 
   const columns = ["Node", "State", "Keys", "Disk", "Memory for keys", "Net growth per hour"];
-  const aside = h("small", {}, `${plural(refusals, "refusal")} in the last five minutes`);
+  const size = total ? `About ${plural(total, "key")} in the cluster · ` : "";
+  const aside = h("small", {}, size, `${plural(refusals, "refusal")} in the last five minutes`);
   return card("Storage", aside, table("Storage", columns, rows));
 }
 

@@ -41,6 +41,7 @@ const STATE_FILTER = {
  * @property {AdminRecord[]} records
  * @property {string} next
  * @property {"running" | "paused" | "finished"} status
+ * @property {boolean} [hasAllKeys] Whether the value is a key, and all of its records are shown.
  * @property {string} problem
  * @property {string} at When it started.
  */
@@ -82,6 +83,7 @@ export function searchPage({ admin, params, redraw, isOpen }) {
   /** @type {Search} */
   const search = { records: [], next: params.after, status: "running", problem: "", at };
   let steps = STEPS_AT_FIRST;
+  const isByKey = (/** @type {AdminRecord} */ record) => record.key === params.q;
   async function advance() {
     try {
       do {
@@ -89,6 +91,10 @@ export function searchPage({ admin, params, redraw, isOpen }) {
         const page = await api.records({ ...params, after: search.next, limit });
         search.records.push(...page.records);
         search.next = page.next ?? "";
+        if (!search.hasAllKeys && page.has_all_keys && search.records.some(isByKey)) {
+          search.hasAllKeys = true;
+          break;
+        }
         redraw();
       } while (search.next && --steps > 0 && search.records.length < PAGE_SIZE && isOpen());
       search.status = search.next ? "paused" : "finished";
@@ -148,7 +154,7 @@ function filters(params) {
  * @param {Record<string, string>} params
  * @param {{stop(): void, resume(): void}} controls
  */
-function progress({ records, status, problem }, params, controls) {
+function progress({ records, status, problem, hasAllKeys }, params, controls) {
   const found = plural(records.length, "record") + (params.after ? " on this page" : "");
   /** @type {(tone: string, title: string, text: Child, action?: Child) => Element} */
   const state = (tone, title, text, action) => {
@@ -162,10 +168,14 @@ function progress({ records, status, problem }, params, controls) {
   if (records.length >= PAGE_SIZE) return state("accent", title, "It continues on the next page.");
   const button = h("button", { onclick: controls.resume }, problem ? "Retry" : "Search further");
   if (problem) return state("bad", title, problem, button);
+  if (hasAllKeys) {
+    const rest = "Only a scan finds records that have it as another ID.";
+    return state("good", "No other record has this key.", rest, button);
+  }
   return state(
     "warn",
     title,
-    `${found} so far. Indexed references come first; the other records must be scanned.`,
+    `${found} so far. Other records may match, and only a scan finds them.`,
     button,
   );
 }

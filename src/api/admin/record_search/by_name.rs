@@ -1,0 +1,115 @@
+//! Finds the records of a client's key by their names.
+//!
+//! A name is a scope followed by a key, and a shard sorts its records by name. One read for each
+//! scope therefore lists the scopes in use. If they are few, no other name is possible, whichever
+//! policies have been active. Otherwise the policies supply the likely scopes.
+
+use std::collections::{BTreeSet, HashSet};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use cluster::internal::RecordClient;
+use cluster::{ShardId, SubmitError};
+use futures_util::future::try_join_all;
+use protocol::internal::Record;
+use protocol::{IdempotencyKey, RecordName, Scope};
+
+use crate::api::admin::record_filter::ListQuery;
+use crate::config::Policy;
+use crate::service::backend::Store;
+use crate::service::record_key::RecordKey;
+
+/// Each scope of a shard takes a round trip to its leader. After the first few, time counts too.
+const STORED_SCOPES_MIN: usize = 3;
+const STORED_SCOPES_MAX: usize = 32;
+const LISTING_TIME: Duration = Duration::from_millis(300);
+
+/// Each name takes a command in the log.
+const POLICY_SCOPES_MAX: usize = 512;
+
+#[derive(Default)]
+pub(super) struct Named {
+    pub(super) records: Vec<(RecordName, Record)>,
+    /// Whether no other record can have the key.
+    pub(super) is_complete: bool,
+}
+
+pub(super) async fn find(
+    backend: &Store,
+    policy: &Policy,
+    query: &ListQuery,
+    deadline: Instant,
+) -> Result<Named, SubmitError> {
+    let Some((client, text)) = backend.client().zip(query.key.as_ref().or(query.q.as_ref())) else {
+        return Ok(Named::default());
+    };
+
+    let client = RecordClient(client);
+    let shards = client.shards().into_iter().map(|shard| stored_scopes(client, shard, deadline));
+    let stored = try_join_all(shards).await?;
+    let has_all_scopes = stored.iter().all(|(_, are_all)| *are_all);
+    let mut scopes: HashSet<_> = stored.into_iter().flat_map(|(scopes, _)| scopes).collect();
+    if !has_all_scopes {
+        let (tenant, operation) = (query.tenant.as_deref(), query.operation.as_deref());
+        scopes.extend(policy.known_scopes(tenant, operation, POLICY_SCOPES_MAX));
+    }
+
+    let sent = IdempotencyKey::from_text(text, text.len()).ok().map(RecordKey::Sent);
+    let natural = natural_key(policy, text);
+    // A list may be the natural key of an operation that no policy has any more.
+    let is_complete = has_all_scopes && (natural.is_some() || !text.starts_with('['));
+
+    let mut names = BTreeSet::new();
+    for key in sent.iter().chain(&natural) {
+        for name in scopes.iter().map(|scope| key.name(scope)) {
+            names.extend(backend.possible_names(&name));
+            names.insert(name);
+        }
+    }
+    names.retain(|name| !name.is_too_long());
+    let records = backend.named(Vec::from_iter(names), deadline).await?.records;
+    Ok(Named { records, is_complete })
+}
+
+/// Every operation that accepts `text` as its natural key reads it alike.
+fn natural_key(policy: &Policy, text: &str) -> Option<RecordKey> {
+    let operations = policy.with_former().flat_map(Policy::with_unlisted);
+    operations
+        .filter(|operation| !operation.natural_key.is_empty())
+        .find_map(|operation| RecordKey::given(operation, text, text.len()).ok())
+}
+
+/// The first scopes of a shard, and whether it has no others.
+async fn stored_scopes(
+    client: RecordClient<'_>,
+    shard: ShardId,
+    deadline: Instant,
+) -> Result<(Vec<Scope>, bool), SubmitError> {
+    let started = Instant::now();
+    let mut scopes = Vec::new();
+    let mut after = None;
+    while scopes.len() <= STORED_SCOPES_MIN
+        || (scopes.len() <= STORED_SCOPES_MAX && started.elapsed() < LISTING_TIME)
+    {
+        // The names of shadow mode sort last, and no search shows them.
+        let next = client.name_after(shard, after, deadline).await?;
+        let Some(name) = next.filter(|name| *name != name.clone().observed()) else {
+            return Ok((scopes, true));
+        };
+        let Some((scope, end)) = scope_with_end(&name) else { break };
+        scopes.push(scope);
+        after = Some(end);
+    }
+    Ok((scopes, false))
+}
+
+/// The scope of a name, and an upper bound of the names that differ from it only in their keys.
+fn scope_with_end(name: &RecordName) -> Option<(Scope, Bytes)> {
+    let scope = name.scope()?;
+    let any_key = IdempotencyKey::from_text("k", 1).ok()?;
+    let last = RecordName::new(&scope, &any_key).with_key_digest(|_| [u8::MAX; 32]);
+
+    // The first byte tells the kind of key.
+    let end = [&name.as_bytes()[..1], &last.as_bytes()[1..]].concat();
+    Some((scope, end.into()))
+}
