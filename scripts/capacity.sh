@@ -42,6 +42,9 @@ BEGIN {
     packets = 1.05     # bytes on a link per byte of a response
     messages = 1100    # bytes on a link for a key, without its response
     idle = 4000        # bytes a second on a link without requests
+    rebuilt = 41000    # keys a second that a new replica receives
+    restored = 9000    # keys a second in a restore
+    timed = 1200       # bytes of a response in those two measurements
 
     commands = 2 * rate
     bytes = keys * (record + response)
@@ -63,6 +66,9 @@ BEGIN {
     printf "nodes                           %d\n", nodes
     printf "shards                          %d\n", shards
     printf "records of a shard              %.1f million\n", keys / shards / 1e6
+    work = keys * most(1, (record + response) / (record + timed))
+    printf "rebuild of a node               %d min\n", up(replicas * work / nodes / rebuilt / 60)
+    printf "restore of the cluster          %d min\n", up(work / restored / 60)
     link = (rate * (packets * response + messages) + idle) * 8 / 1e6
     printf "traffic between two regions     %.2f Mbit/s\n", link
     printf "each link, in each direction    %.0f Mbit/s\n", up(link / (1 - spare))

@@ -35,6 +35,8 @@ pub use self::directory::Backup;
 pub use self::fill::Fill;
 #[cfg(feature = "testing")]
 pub(crate) use self::manifest::{Manifest, legacy};
+#[doc(hidden)]
+pub use self::objects::download_with_progress;
 #[cfg(feature = "testing")]
 pub(crate) use self::objects::{JournalObject, LegacyIndex};
 pub use self::objects::{ObjectStore, download, run_continuously, upload};

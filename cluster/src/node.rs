@@ -409,6 +409,7 @@ impl NodeService {
             Opcode::Submit => router.serve_submit(shard, &body, reply),
             Opcode::SubmitWithTicket => router.serve_ticket(shard, from.node, body, reply),
             Opcode::Renew => router.serve_renewal(shard, &body, reply),
+            Opcode::Restore => router.serve_restore(shard, &body, reply),
             Opcode::Relay => match relay::unwrap(body) {
                 Some((opcode, body)) if router.leader(shard) == Some(router.own()) => {
                     self.dispatch(client, from, opcode, shard, body, reply);

@@ -22,6 +22,7 @@ mod outage;
 mod reach;
 mod read_index;
 pub(crate) mod relay;
+mod restore;
 mod route;
 mod serve;
 pub(crate) mod shard_commands;

@@ -1,11 +1,15 @@
 //! Progress bars on stderr. They are drawn only on a terminal, and erased when dropped.
 
+mod countdown;
+
 use std::fs::File;
 use std::io::{self, Write};
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressBarIter, ProgressStyle};
+
+pub(super) use self::countdown::Countdown;
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -5,6 +5,7 @@ mod directory;
 mod location;
 
 use std::error::Error;
+use std::io::Read;
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryStreamExt};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{GetResultPayload, ObjectStore, ObjectStoreExt, PutMode};
 
 pub(crate) use self::cloud::Retries;
 use self::directory::Access;
@@ -84,7 +85,17 @@ impl cluster::backup::ObjectStore for ObjectStorage {
     fn get(&self, name: String) -> BoxFuture<'_, io::Result<Bytes>> {
         async move {
             let (store, path) = self.open(&name, Access::Existing).await?;
-            store.get(&path).await.map_err(io_error)?.bytes().await.map_err(io_error)
+            let object = store.get(&path).await.map_err(io_error)?;
+            let GetResultPayload::File(mut file, _) = object.payload else {
+                return object.bytes().await.map_err(io_error);
+            };
+
+            // The library is not optimized, and would clear its buffer byte by byte.
+            let read = move || {
+                let mut bytes = Vec::new();
+                file.read_to_end(&mut bytes).map(|_| Bytes::from(bytes))
+            };
+            tokio::task::spawn_blocking(read).await?
         }
         .boxed()
     }

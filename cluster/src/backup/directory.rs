@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::internal::Record;
 use protocol::{RecordName, Timestamp};
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 use tokio::sync::watch;
 
 use super::coverage::Coverage;
@@ -229,7 +229,7 @@ impl Backup {
         Ok(ShardFile {
             path,
             file,
-            digest: Sha256::new(),
+            digest: Context::new(&SHA256),
             records: 0,
             bytes: 0,
             has_envelopes: false,
@@ -269,11 +269,11 @@ impl Backup {
     pub(super) fn chunks(&self, shard: &ShardEntry) -> Result<Chunks, BackupError> {
         let path = self.dir.join(&shard.file);
         let file = File::open(&path).map_err(failed("open", &path))?;
-        Ok(Chunks { path, file: BufReader::new(file), digest: Sha256::new() })
+        Ok(Chunks { path, file: BufReader::new(file), digest: None })
     }
 
     fn check(&self, shard: &ShardEntry) -> Result<(), BackupError> {
-        let mut chunks = self.chunks(shard)?;
+        let mut chunks = Chunks { digest: Some(Context::new(&SHA256)), ..self.chunks(shard)? };
         let length = chunks.file.get_ref().metadata().map_err(failed("read", &chunks.path))?.len();
         let mut records = 0;
         let is_audit_log = self.manifest.annex.audit.as_ref() == Some(shard);
@@ -283,8 +283,8 @@ impl Backup {
                 chunks.decode(chunk)?;
             }
         }
-        let digest: [u8; 32] = chunks.digest.finalize().into();
-        if (length, records, digest) != (shard.bytes, shard.records, shard.sha256) {
+        let digest = chunks.digest.map(finished);
+        if (length, records, digest) != (shard.bytes, shard.records, Some(shard.sha256)) {
             return Err(unusable(&self.dir, format!("{:?} does not match its digest", shard.file)));
         }
         Ok(())
@@ -295,7 +295,7 @@ impl Backup {
 pub(super) struct ShardFile {
     path: PathBuf,
     file: BufWriter<File>,
-    digest: Sha256,
+    digest: Context,
     records: u64,
     bytes: u64,
     has_envelopes: bool,
@@ -343,7 +343,7 @@ impl ShardFile {
         let Self { path, file, digest, records, bytes, has_envelopes } = self;
         let file = file.into_inner().map_err(io::IntoInnerError::into_error);
         file.and_then(|file| file.sync_all()).map_err(failed("write", &path))?;
-        let sha256: [u8; 32] = digest.finalize().into();
+        let sha256 = finished(digest);
         let mark: String = sha256[..8].iter().map(|byte| format!("{byte:02x}")).collect();
         let named = path.with_extension(mark);
         fs::rename(&path, &named).map_err(failed("rename to", &named))?;
@@ -366,7 +366,8 @@ impl ShardFile {
 pub(super) struct Chunks {
     path: PathBuf,
     file: BufReader<File>,
-    digest: Sha256,
+    /// Set only to verify the file. Other readers rely on the checksum of each chunk.
+    digest: Option<Context>,
 }
 
 impl Chunks {
@@ -389,8 +390,10 @@ impl Chunks {
         }
         let mut chunk = vec![0; bytes];
         self.file.read_exact(&mut chunk).map_err(failed("read", &self.path))?;
-        self.digest.update(length);
-        self.digest.update(&chunk);
+        if let Some(digest) = &mut self.digest {
+            digest.update(&length);
+            digest.update(&chunk);
+        }
         Chunk::decode(&chunk).map(|chunk| Some(chunk.entries)).map_err(|it| self.damaged(&it))
     }
 
@@ -399,15 +402,24 @@ impl Chunks {
         entries: Vec<(Bytes, Bytes)>,
     ) -> Result<Vec<(RecordName, Record)>, BackupError> {
         let records = entries.into_iter().map(|(name, record)| {
-            let record = Record::decode(&record).map_err(|it| self.damaged(&it))?;
+            let record = self.record(&record)?;
             Ok((RecordName::from_bytes(name.to_vec()), record))
         });
         records.collect()
     }
 
+    /// Decodes one of this file's records.
+    pub(super) fn record(&self, stored: &[u8]) -> Result<Record, BackupError> {
+        Record::decode(stored).map_err(|error| self.damaged(&error))
+    }
+
     fn damaged(&self, why: &dyn std::fmt::Display) -> BackupError {
         unusable(&self.path, format!("the file is damaged: {why}"))
     }
+}
+
+fn finished(digest: Context) -> [u8; 32] {
+    *digest.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes")
 }
 
 /// A URL is also a valid relative path, so a backup "to" a bucket would stay on the local disk.

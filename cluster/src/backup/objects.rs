@@ -33,7 +33,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 pub use self::continuous::run_continuously;
-pub use self::download::download;
+pub use self::download::{download, download_with_progress};
 pub(super) use self::download::{has_writer, note_restore};
 #[cfg(feature = "testing")]
 pub(crate) use self::index::LegacyIndex;

@@ -1,20 +1,18 @@
 //! Restores a backup into a new cluster.
 
+mod batches;
+mod records;
+
 use std::time::{Duration, Instant};
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use protocol::Timestamp;
 use protocol::command::ShardCommand;
-use protocol::internal::{Command, Outcome, Record};
-use protocol::{RecordName, Timestamp};
 
 use super::directory::Backup;
-use super::manifest::ShardEntry;
 use super::origin::restored_from;
 use super::{BackupError, Progress, of, unusable};
 use crate::client::Client;
-use crate::client::RecordClient;
 use crate::clock;
-use crate::codec::version_for;
 use crate::control::backup_pages::PageRequest;
 use crate::error::SubmitError;
 use crate::features::{ENVELOPES, METADATA_ANNEX};
@@ -26,10 +24,6 @@ use crate::types::ShardId;
 
 /// How long one step may take, elections included.
 const STEP: Duration = Duration::from_secs(30);
-
-/// Concurrency limits: records in flight per file, and open files.
-const IN_FLIGHT: usize = 64;
-const FILES: usize = 4;
 
 const DRILL_CLUSTER: &str = "this cluster has run a drill; restore into a new, empty cluster";
 
@@ -175,10 +169,7 @@ impl<'a> Restoration<'a> {
         self.restore_annex().await?;
         self.restore_databases().await?;
         self.await_confinement().await?;
-        let all = self.backup.manifest.shards.values().filter(|_| !self.is_filled);
-        let shards = all.map(|shard| self.fill(shard));
-        let filled = stream::iter(shards).buffer_unordered(FILES);
-        let filled: Vec<u64> = filled.try_collect().await?;
+        let progress = if self.is_filled { Progress::default() } else { self.fill().await? };
         before_opening.await?;
         // Restarts the quarantine, even if an operator ended it during the restore.
         note(self.client, self.backup, self.epoch).await?;
@@ -186,7 +177,7 @@ impl<'a> Restoration<'a> {
             let order = ShardCommand::Open { epoch: self.epoch };
             self.client.order(shard, order, soon()).await.map_err(of(shard))?;
         }
-        Ok(Progress { shards: filled.len(), unchanged: 0, records: filled.iter().sum() })
+        Ok(progress)
     }
 
     /// Restores the constants, on which record names may depend. The command is idempotent.
@@ -268,22 +259,6 @@ impl<'a> Restoration<'a> {
         Ok(())
     }
 
-    /// Restores one shard file and returns its record count.
-    async fn fill(&self, shard: &ShardEntry) -> Result<u64, BackupError> {
-        let mut chunks = self.backup.chunks(shard)?;
-        while let Some(records) = chunks.next()? {
-            let count = records.len() as u64;
-            let puts = records.into_iter().map(|(name, record)| {
-                // The new shard does not know the clock steps of the old one.
-                let corrected = shard.extension.clock.correct(&record, shard.state.time);
-                self.put(name, corrected.unwrap_or(record))
-            });
-            stream::iter(puts).buffer_unordered(IN_FLIGHT).try_collect::<Vec<()>>().await?;
-            self.backup.progress.send_modify(|progress| progress.records += count);
-        }
-        Ok(shard.records)
-    }
-
     /// Waits for a new cluster to activate `version`. Older nodes could not decode the records.
     async fn require_feature(&self, version: u16) -> Result<(), BackupError> {
         let until = soon();
@@ -298,24 +273,6 @@ impl<'a> Restoration<'a> {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         Ok(())
-    }
-
-    /// Restores one record. The command is idempotent.
-    async fn put(&self, name: RecordName, record: Record) -> Result<(), BackupError> {
-        self.require_feature(version_for(&record)).await?;
-        let command = Command::Restore { name, record: Box::new(record) };
-        let until = soon();
-        let error = loop {
-            match RecordClient(self.client).submit(command.clone(), until).await {
-                Ok(decided) if decided.outcome == Outcome::Kept => return Ok(()),
-                Ok(_) => return Err(BackupError::Used(self.client.shard_of(command.name()))),
-                Err(error) if clock::now() >= until || error == SubmitError::NameTooLong => {
-                    break error;
-                }
-                Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-            }
-        };
-        Err(of(self.client.shard_of(command.name()))(error))
     }
 }
 

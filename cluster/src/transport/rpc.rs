@@ -103,6 +103,8 @@ opcodes! {
     /// Like [`Opcode::Submit`], for a renewal. A rejection leaves out the record: if the holder's
     /// completion has arrived first, it would carry the response back over the same link.
     Renew = 34,
+    /// Forwards a chunk of a backup's records to the leader of their shard.
+    Restore = 35,
     /// Returns the status of a former record name, or raises a shard's fence counter.
     LookUpName = 40,
     /// Counts a shard's records of former namings.
@@ -165,6 +167,7 @@ impl Opcode {
                 | Self::SnapshotChunk
                 | Self::Submit
                 | Self::SubmitWithTicket
+                | Self::Restore
                 | Self::Read
                 | Self::FollowerRead
                 | Self::Relay
@@ -177,6 +180,7 @@ impl Opcode {
             self,
             Self::Submit
                 | Self::Renew
+                | Self::Restore
                 | Self::Read
                 | Self::ListIndeterminate
                 | Self::IndeterminateQueue
@@ -215,6 +219,7 @@ impl Opcode {
             self,
             Self::Submit
                 | Self::Renew
+                | Self::Restore
                 | Self::Read
                 | Self::ListIndeterminate
                 | Self::ChangeMetadata

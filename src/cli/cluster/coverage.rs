@@ -1,9 +1,11 @@
 //! Missing shards in `recover` and `restore`: the flags, the report and the refusal.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
 
 use clap::Args;
-use cluster::backup::{Backup, BackupError, Coverage, Fill};
+use cluster::backup::{Backup, BackupError, Coverage, Fill, ShardCoverage};
 use cluster::meta::PolicyDocument;
 use cluster::{ShardId, SystemClock};
 use protocol::RecordName;
@@ -13,7 +15,15 @@ use serde_json::{Value, json};
 use super::location::{Opened, Target};
 use crate::api::record_view::time;
 use crate::cli::CliError;
+use crate::cli::progress::Countdown;
+use crate::service::encryption::KeyCheck;
 use crate::service::policy::BackupNamings;
+
+/// The most threads that decrypt records. Each holds one chunk of a shard's file.
+const THREADS_MAX: usize = 8;
+
+/// How many records they check between two reports of their progress.
+const PROGRESS_RECORDS: u64 = 4096;
 
 #[derive(Debug, Args)]
 pub(super) struct CoverageArgs {
@@ -126,9 +136,53 @@ impl CoverageReport {
         &self,
         backup: &Backup,
         source: Option<&Backup>,
+        visit: impl FnMut(&RecordName, &Record),
+    ) -> Result<(), BackupError> {
+        self.visit_shards(self.coverage.shards(), backup, source, visit)
+    }
+
+    /// Adds every record to `keys`, several shards at a time.
+    pub(super) fn check_keys(
+        &self,
+        backup: &Backup,
+        source: Option<&Backup>,
+        keys: &mut KeyCheck,
+    ) -> Result<(), BackupError> {
+        let countdown = Countdown::start("checking keys");
+        let checked = AtomicU64::new(0);
+        let check = |shards: &[ShardCoverage], mut part: KeyCheck| {
+            let visited = self.visit_shards(shards, backup, source, |name, record| {
+                part.add(name, record);
+                let done = checked.fetch_add(1, Ordering::Relaxed);
+                if done.is_multiple_of(PROGRESS_RECORDS) {
+                    countdown.set(done, self.records());
+                }
+            });
+            visited.map(|()| part)
+        };
+
+        let shards = self.coverage.shards();
+        thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for share in shards.chunks(shards.len().div_ceil(THREADS_MAX).max(1)) {
+                let part = keys.fork();
+                threads.push(scope.spawn(move || check(share, part)));
+            }
+            for thread in threads {
+                keys.join(thread.join().expect("the check does not panic")?);
+            }
+            Ok(())
+        })
+    }
+
+    fn visit_shards(
+        &self,
+        shards: &[ShardCoverage],
+        backup: &Backup,
+        source: Option<&Backup>,
         mut visit: impl FnMut(&RecordName, &Record),
     ) -> Result<(), BackupError> {
-        self.coverage.shards().iter().try_for_each(|it| {
+        shards.iter().try_for_each(|it| {
             let holder = source.filter(|_| self.filled.contains(&it.shard)).unwrap_or(backup);
             holder.visit_records(it.shard, &mut visit)
         })

@@ -59,8 +59,11 @@ impl Target {
         let dir = download_folder(data_dir)?;
         let (store, runtime) =
             (Arc::new(ObjectStorage::new(location, Retries::Many)), super::backups::runtime()?);
-        let download = || runtime.block_on(backup::download(store, dir.path()));
-        Ok(Opened { backup: progress::spin("downloading", download)?, _download: Some(dir) })
+        let countdown = progress::Countdown::start("downloading");
+        let report = |done, total| countdown.set(done, total);
+        let backup =
+            runtime.block_on(backup::download_with_progress(store, dir.path(), &report))?;
+        Ok(Opened { backup, _download: Some(dir) })
     }
 }
 

@@ -116,9 +116,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let mut keys = KeyCheck::new(keyring(&options)?);
     let stored = (&document, &coverage.namings.former[..]);
     let (choice, active) = choose_policy(args, stored, &mut keys)?;
-    progress::spin("checking keys", || {
-        coverage.for_each_record(backup, source, |name, record| keys.add(name, record))
-    })?;
+    coverage.check_keys(backup, source, &mut keys)?;
     coverage.sealed.iter().for_each(|(name, sealed)| keys.add_constant(name, sealed));
     let difference = match &choice {
         PolicyChoice::Replacement { text, .. } => Some(policy::difference(&document.text, text)),
@@ -362,8 +360,9 @@ async fn restore(
     keys: &KeyCheck,
 ) -> Result<Progress, CliError> {
     policy.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-    let bar = progress::bar("restoring", backup.records(), "records");
-    tokio::spawn(follow(backup.progress(), move |done| bar.set_position(done.records)));
+    let countdown = progress::Countdown::start("restoring");
+    let total = backup.records();
+    tokio::spawn(follow(backup.progress(), move |done| countdown.set(done.records, total)));
     let backend = Store::from(client.clone());
     let mut restoration = match args.drill {
         true => backup::begin_drill(client, backup).await?,

@@ -1,6 +1,7 @@
 //! Finds the keys that stored records need, and checks them against a key file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use protocol::RecordName;
 use protocol::internal::Record;
@@ -10,7 +11,7 @@ use crate::config::keyring::{KeyId, Keyring};
 
 /// The keys that the records and policies seen so far need.
 pub(crate) struct KeyCheck {
-    keyring: Option<Keyring>,
+    keyring: Option<Arc<Keyring>>,
     /// The number of records that each key encrypts.
     needed: BTreeMap<KeyId, u64>,
     corrupt: u64,
@@ -31,7 +32,20 @@ pub(crate) struct NeededKey {
 impl KeyCheck {
     pub(crate) fn new(keyring: Option<Keyring>) -> Self {
         let (needed, sealing, unreadable_constants) = Default::default();
-        Self { keyring, needed, corrupt: 0, sealing, unreadable_constants }
+        Self { keyring: keyring.map(Arc::new), needed, corrupt: 0, sealing, unreadable_constants }
+    }
+
+    /// An empty check with the same keys, for another thread.
+    pub(crate) fn fork(&self) -> Self {
+        Self { keyring: self.keyring.clone(), ..Self::new(None) }
+    }
+
+    /// Adds the records that a fork has seen.
+    pub(crate) fn join(&mut self, fork: Self) {
+        self.corrupt += fork.corrupt;
+        for (id, records) in fork.needed {
+            *self.needed.entry(id).or_default() += records;
+        }
     }
 
     /// Adds a key that a policy names.
@@ -41,7 +55,7 @@ impl KeyCheck {
 
     /// Adds a record in its stored form, and tries to decrypt it.
     pub(crate) fn add(&mut self, name: &RecordName, record: &Record) {
-        let results = verify_record(self.keyring.as_ref(), name, record);
+        let results = verify_record(self.keyring.as_deref(), name, record);
         self.corrupt += u64::from(results.contains(&Err(DecryptError::Corrupt)));
         let ids = results.into_iter().filter_map(|result| match result {
             Ok(id) | Err(DecryptError::MissingKey(id)) => Some(id),
@@ -54,7 +68,7 @@ impl KeyCheck {
 
     /// Adds a sealed constant, and tries to decrypt it.
     pub(crate) fn add_constant(&mut self, name: &str, envelope: &[u8]) {
-        let opened = open_constant(self.keyring.as_ref(), name, envelope);
+        let opened = open_constant(self.keyring.as_deref(), name, envelope);
         if let Ok((id, _)) | Err(DecryptError::MissingKey(id)) = opened {
             self.require(id);
             self.sealing.insert(id);

@@ -1,5 +1,6 @@
 //! Backup and restore: backed-up keys replay, and unknown keys are quarantined.
 
+mod batches;
 pub(crate) mod continuous;
 mod disaster;
 mod drills;

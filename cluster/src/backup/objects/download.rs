@@ -6,6 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::join;
 use futures_util::{StreamExt, stream};
 use protocol::Timestamp;
 use ring::digest::{SHA256, digest};
@@ -14,9 +16,10 @@ use super::index::{Index, Part, ShardLog, is_io};
 use super::journal::Tails;
 use super::{ObjectStore, probe, store_unusable};
 use crate::backup::manifest::{Manifest, ShardEntry};
-use crate::backup::{Backup, BackupError};
+use crate::backup::{Backup, BackupError, unusable};
 use crate::clock;
 use crate::raft::Entries;
+use crate::runtime::task;
 use crate::types::ShardId;
 
 const CONCURRENT_PARTS: usize = 4;
@@ -35,18 +38,35 @@ const WRITER_POLL: Duration = Duration::from_millis(500);
 /// # Errors
 /// [`BackupError::Unusable`] if the backup is missing or damaged.
 pub async fn download(store: Arc<dyn ObjectStore>, dir: &Path) -> Result<Backup, BackupError> {
+    download_with_progress(store, dir, &|_, _| ()).await
+}
+
+/// Like [`download`], but calls `report` with the bytes that are done, and with those of all parts.
+///
+/// # Errors
+/// As [`download`].
+#[doc(hidden)]
+pub async fn download_with_progress(
+    store: Arc<dyn ObjectStore>,
+    dir: &Path,
+    report: &(dyn Fn(u64, u64) + Sync),
+) -> Result<Backup, BackupError> {
     let (mut number, mut index, mut metadata) = newest(&*store).await?;
     let mut backup = Backup::create(dir, &metadata.cluster, metadata.shard_count)?;
     // A shard may be newer than the metadata, but not older.
     let (mut files, mut conflicts, mut first) = (BTreeMap::new(), 0, metadata.clone());
     let (mut journal, mut tails) = (BTreeMap::new(), None::<Tails>);
     while let Some((&shard, log)) = index.shards.iter().find(|(id, _)| !files.contains_key(*id)) {
+        let total = part_bytes(&index, |_| true);
+        let before = part_bytes(&index, |id| files.contains_key(&id));
+        let report = |bytes| report(before + bytes, total);
+
         let copied = async {
             let tails = match &mut tails {
                 Some(tails) => tails,
                 unread => unread.insert(index.journal.read(&*store, &mut journal).await?),
             };
-            copy(&*store, &backup, ShardId(shard), log, tails.of(shard)).await
+            copy(&*store, &backup, ShardId(shard), log, tails.of(shard), report).await
         };
         let error = match copied.await {
             Ok(file) => {
@@ -84,6 +104,11 @@ pub async fn download(store: Arc<dyn ObjectStore>, dir: &Path) -> Result<Backup,
     Ok(backup)
 }
 
+fn part_bytes(index: &Index, includes: impl Fn(u16) -> bool) -> u64 {
+    let logs = index.shards.iter().filter(|(id, _)| includes(**id));
+    logs.flat_map(|(_, log)| &log.parts).map(|part| part.bytes).sum()
+}
+
 async fn newest(store: &dyn ObjectStore) -> Result<(u64, Index, Manifest), BackupError> {
     Index::newest(store).await?.ok_or_else(|| store_unusable(store, "there is no backup here"))
 }
@@ -95,19 +120,41 @@ async fn copy(
     shard: ShardId,
     log: &ShardLog,
     tail: Entries,
+    report: impl Fn(u64),
 ) -> Result<ShardEntry, BackupError> {
     let incomplete = || store_unusable(store, format!("shard {shard} is incomplete"));
     let complete = log.complete.clone().ok_or_else(incomplete)?;
-    let (mut file, mut seen) = (backup.write(shard)?, HashSet::<[u8; 16]>::new());
     let parts = Vec::from_iter(log.parts.iter().rev().map(|part| part.entries(store)));
-    let mut parts = stream::iter([Ok(tail)]).chain(stream::iter(parts).buffered(CONCURRENT_PARTS));
-    while let Some(entries) = parts.next().await {
-        let newest = entries?.into_iter().rev().filter(|(name, _)| {
-            seen.insert(*digest(&SHA256, name).as_ref().first_chunk().expect("it has 32 bytes"))
-        });
-        file.add_entries(newest.filter_map(|(name, record)| Some((name, record?))).collect())?;
+    let mut parts = stream::iter(parts).buffered(CONCURRENT_PARTS);
+
+    let mut file = backup.write(shard)?;
+    let mut seen = HashSet::new();
+    let mut unwritten = unseen(tail, &mut seen);
+    let mut done = 0;
+    for part in log.parts.iter().rev() {
+        // One part is hashed and written while the next is decoded.
+        let write = task::blocking(move || file.add_entries(unwritten).map(|()| file));
+        let read = async {
+            let entries = parts.next().await.ok_or_else(incomplete)?;
+            entries.map(|entries| unseen(entries, &mut seen))
+        };
+        let (written, next) = join(write, read).await;
+        file = written.map_err(|error| unusable(&backup.dir, error.to_string()))??;
+        unwritten = next?;
+
+        done += part.bytes;
+        report(done);
     }
+    file.add_entries(unwritten)?;
     Ok(ShardEntry { extension: complete.extension, ..file.finish(complete.state)? })
+}
+
+/// The records of a part that nothing newer has replaced or removed.
+fn unseen(entries: Entries, seen: &mut HashSet<[u8; 16]>) -> Vec<(Bytes, Bytes)> {
+    let newest = entries.into_iter().rev().filter(|(name, _)| {
+        seen.insert(*digest(&SHA256, name).as_ref().first_chunk().expect("it has 32 bytes"))
+    });
+    newest.filter_map(|(name, record)| Some((name, record?))).collect()
 }
 
 /// Whether an error shows that a stored object is lost or damaged.

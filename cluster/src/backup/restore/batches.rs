@@ -1,0 +1,105 @@
+//! Reads a backup's records, and groups them by the shards that now own them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use protocol::RecordName;
+
+use crate::backup::directory::Chunks;
+use crate::backup::manifest::ShardEntry;
+use crate::backup::{Backup, BackupError};
+use crate::client::Client;
+use crate::codec::{Encoding, Enveloped, version_for};
+use crate::features::{BASELINE, SUPPORTED};
+use crate::storage::records::Chunk;
+use crate::types::ShardId;
+
+/// Files take turns, because all records of one usually go to the same shard.
+const OPEN_FILES: usize = 4;
+
+/// A batch is closed at this weight.
+const BATCH_WEIGHT: usize = 256 << 10;
+
+/// A record weighs its bytes, but at least this much, because shards also limit their commands.
+const RECORD_WEIGHT_MIN: usize = 512;
+
+/// Records of one shard, in their stored form.
+pub(super) struct Batch {
+    pub(super) shard: ShardId,
+    pub(super) chunk: Chunk,
+    pub(super) weight: usize,
+    /// The feature version to wait for before they are sent.
+    pub(super) version: u16,
+}
+
+pub(super) struct Batches<'a> {
+    client: &'a Client,
+    backup: &'a Backup,
+    unopened: VecDeque<&'a ShardEntry>,
+    open: VecDeque<(&'a ShardEntry, Chunks)>,
+    /// What is left of the last chunk.
+    ready: VecDeque<Batch>,
+}
+
+impl<'a> Batches<'a> {
+    pub(super) fn new(client: &'a Client, backup: &'a Backup) -> Self {
+        let unopened = backup.manifest.shards.values().collect();
+        Self { client, backup, unopened, open: VecDeque::new(), ready: VecDeque::new() }
+    }
+
+    /// `None` after the last batch. Blocks.
+    pub(super) fn next(&mut self) -> Result<Option<Batch>, BackupError> {
+        while self.ready.is_empty() {
+            while self.open.len() < OPEN_FILES
+                && let Some(file) = self.unopened.pop_front()
+            {
+                self.open.push_back((file, self.backup.chunks(file)?));
+            }
+
+            let Some((file, mut chunks)) = self.open.pop_front() else { break };
+            if let Some(entries) = chunks.next_stored()? {
+                self.divide(file, &chunks, entries)?;
+                self.open.push_back((file, chunks));
+            }
+        }
+        Ok(self.ready.pop_front())
+    }
+
+    fn divide(
+        &mut self,
+        file: &ShardEntry,
+        chunks: &Chunks,
+        entries: Vec<(Bytes, Bytes)>,
+    ) -> Result<(), BackupError> {
+        let reads_every_format = self.client.feature_version() >= SUPPORTED;
+        let mut batches = BTreeMap::new();
+
+        for (name, mut stored) in entries {
+            let record = chunks.record(&stored)?;
+            // The new shard does not know the clock steps of the old one.
+            if let Some(corrected) = file.extension.clock.correct(&record, file.state.time) {
+                stored = corrected.encode(Encoding::Envelope).into();
+            }
+
+            let shard = self.client.shard_of(&RecordName::from_bytes(name.to_vec()));
+            let batch = batches.entry(shard).or_insert_with(|| Batch::new(shard));
+            if !reads_every_format {
+                batch.version = batch.version.max(version_for(&record));
+            }
+            batch.weight += RECORD_WEIGHT_MIN.max(name.len() + stored.len());
+            batch.chunk.entries.push((name, stored));
+            if batch.weight >= BATCH_WEIGHT {
+                self.ready.extend(batches.remove(&shard));
+            }
+        }
+        self.ready.extend(batches.into_values());
+        Ok(())
+    }
+}
+
+impl Batch {
+    fn new(shard: ShardId) -> Self {
+        let chunk = Chunk { entries: Vec::new(), next: None };
+        Self { shard, chunk, weight: 0, version: BASELINE }
+    }
+}
