@@ -36,6 +36,14 @@ const LIGHT_HEADROOM: f64 = 3.0;
 /// Beyond this queue, no process counts as light. Many light ones can fill a link too.
 const LIGHT_QUEUE_MAX: Duration = Duration::from_millis(1500);
 
+/// A flood builds a long queue before it is limited, and that queue holds up the deliveries of a
+/// light process too. While it drains, every process may use this share of the link.
+const ONSET_SHARE: f64 = 1.0 / 5.0;
+const ONSET: Duration = Duration::from_secs(7);
+
+/// A longer queue earns no larger window, so that many processes cannot let it grow.
+const ONSET_QUEUE_MAX: Duration = Duration::from_secs(2);
+
 /// What a path has done in one interval.
 pub(super) struct Interval {
     pub(super) length: Duration,
@@ -81,6 +89,7 @@ pub(super) struct Limit {
     pub(super) bytes: usize,
     pub(super) cause: Bottleneck,
     pub(super) reached_at: Option<Instant>,
+    since: Instant,
     /// When the path last had some queue.
     busy_at: Instant,
 }
@@ -125,7 +134,8 @@ impl Window {
         let is_standing = self.queued_since.is_some_and(|since| now >= since + STANDING_FOR);
         if let Some(cause) = conditions.bottleneck.filter(|_| is_standing) {
             self.stalls.note_queue(now);
-            self.limit.get_or_insert(Limit { bytes: 0, cause, reached_at: None, busy_at: now });
+            let first = Limit { bytes: 0, cause, reached_at: None, since: now, busy_at: now };
+            self.limit.get_or_insert(first);
         }
         let Some(limit) = &mut self.limit else { return };
 
@@ -141,7 +151,12 @@ impl Window {
             _ => 0.0,
         };
         let rate = light_rate.min(LIGHT_HEADROOM * self.rate).max(self.rate);
-        let bytes = rate * duration.as_secs_f64();
+        let mut bytes = rate * duration.as_secs_f64();
+        if matches!(limit.cause, Bottleneck::Link(_)) && now < limit.since + ONSET {
+            let present = duration + 2 * queue.min(ONSET_QUEUE_MAX);
+            bytes = bytes.max(ONSET_SHARE * conditions.link_rate * present.as_secs_f64());
+        }
+
         let fair = (bytes + (bytes * FAIRNESS_BYTES).sqrt()).max(FAIRNESS_BYTES);
         limit.bytes = (fair * growth) as usize;
 

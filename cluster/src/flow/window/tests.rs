@@ -77,6 +77,21 @@ fn other_delays_limit_nothing() {
 }
 
 #[test]
+fn light_process_keeps_its_window_while_the_queue_of_a_flood_drains() {
+    // A tenth of the link, for two writes that wait for two seconds each.
+    const NEEDED: usize = 120_000;
+
+    let flooded = Conditions { link_rate: 300_000.0, ..conditions(80, 0, LINK) };
+    let mut path = Timeline::new();
+    let mut limit_after = |intervals| {
+        (0..intervals).for_each(|_| path.pass(flooded, 3000, 2000));
+        path.window.limit().unwrap().bytes
+    };
+    assert!(limit_after(10) > NEEDED);
+    assert!(limit_after(20) < NEEDED / 4, "a queue that stays is everyone's");
+}
+
+#[test]
 fn limit_ends_after_the_queue() {
     let delays = [&[900; 3][..], &[90; 18]].concat();
     assert!(!is_limited(conditions(80, 0, LINK), &delays));
