@@ -51,8 +51,11 @@ dependencies() {
 lint() {
     step "format" cargo fmt --all --check
     step "shape" shape
-    step "lint" scripts/ci/lint.sh
+
+    # Clippy checks our crates one after another, which leaves a core to the other linters.
+    step "lint" scripts/ci/lint.sh &
     step "clippy" cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
+    wait $!
 }
 
 project() {

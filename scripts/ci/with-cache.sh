@@ -28,7 +28,9 @@ if [[ -z ${ONCEGATE_TOOLS-} ]]; then
 fi
 
 if [[ -z ${CARGO_TARGET_DIR-} ]]; then
-    CARGO_TARGET_DIR=$({ rustc -vV && cat Cargo.lock; } | directory target)
+    # Within it, Cargo keys each dependency by its version in the lockfile. A new lockfile thus
+    # rebuilds only what has changed.
+    CARGO_TARGET_DIR=$(rustc -vV | directory target)
     export CARGO_TARGET_DIR
 
     # Cargo compares only the times of files, so it could take another clone's build for this one's.
