@@ -5,6 +5,7 @@ mod backup;
 pub(crate) mod capacity;
 pub(crate) mod ephemeral;
 mod extension;
+pub(crate) mod faults;
 pub(crate) mod gauges;
 mod healing;
 mod hold;

@@ -79,6 +79,7 @@
 //! | [`KNOWN_PEERS`] | `types::address::Addresses` | file `peers`; between nodes |
 //! | [`HEALTH`], [`HEALTH_WITH_PAUSES`] | `health::Report` | between processes |
 //! | [`HEALTH_WITH_STORAGE`] | a kind of storage, then a report | to a process that requests it |
+//! | [`HEALTH_WITH_DUPLICATES`] | rejected processes, then the above | likewise |
 //! | [`STORAGE_REPORT`] | `capacity::StorageReport` | between processes |
 //! | [`AWAITS_HOLDER`] | a record's name; a `bool` | to a leader; its response |
 //! | [`TRAFFIC_LEVEL`], [`TRAFFIC_OFFERS`] | `health::traffic` | between processes |
@@ -243,6 +244,7 @@ pub(crate) const KNOWN_PEERS: u8 = 1;
 pub(crate) const HEALTH: u8 = 1;
 pub(crate) const HEALTH_WITH_PAUSES: u8 = 2;
 pub(crate) const HEALTH_WITH_STORAGE: u8 = 3;
+pub(crate) const HEALTH_WITH_DUPLICATES: u8 = 4;
 pub(crate) const STORAGE_REPORT: u8 = 1;
 pub(crate) const AWAITS_HOLDER: u8 = 1;
 pub(crate) const TRAFFIC_LEVEL: u8 = 1;

@@ -16,7 +16,7 @@ mod stop_check;
 mod tracker;
 pub(crate) mod traffic;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ use self::traffic::Traffic;
 use crate::clock;
 use crate::control::ControlPlane;
 use crate::router::Router;
-use crate::transport::Reply;
+use crate::transport::{Duplicate, Reply};
 use crate::types::{NodeId, ShardId};
 
 /// How often the reports of shard leaders are refreshed for readiness.
@@ -94,6 +94,21 @@ impl Health {
             return self.monitor.report(&self.router).ephemeral_storage;
         }
         self.reports().get(&node)?.ephemeral_storage
+    }
+
+    /// The fault that `node` reports about itself.
+    pub(crate) fn fault(&self, node: NodeId) -> Option<String> {
+        if node == self.router.own() {
+            return self.monitor.report(&self.router).fault;
+        }
+        self.reports().get(&node).filter(|report| report.was_received())?.fault.clone()
+    }
+
+    /// The processes that any node rejects.
+    pub(crate) fn duplicates(&self) -> Vec<Duplicate> {
+        let reports = self.reports();
+        let all = BTreeSet::from_iter(reports.values().flat_map(|report| &report.duplicates));
+        all.into_iter().cloned().collect()
     }
 
     /// Why this process is not ready. Causes come before their symptoms.

@@ -10,6 +10,7 @@
 //! - **Authentication.** Only processes with the cluster secret are served. Without TLS, traffic
 //!   after the [`handshake`] is neither encrypted nor integrity-protected, so the network must be
 //!   trusted.
+//! - **One process for each node.** A second one is rejected; see [`processes`].
 
 mod accept;
 mod channel;
@@ -32,6 +33,7 @@ mod outgoing;
 mod pending;
 mod pings;
 mod places;
+mod processes;
 mod refusals;
 pub(crate) mod rpc;
 mod segments;
@@ -50,6 +52,8 @@ use crate::types::{NodeId, ShardId};
 
 #[cfg(feature = "testing")]
 pub(crate) use self::formats::format;
+pub use self::processes::Duplicate;
+pub(crate) use self::processes::Processes;
 pub(crate) use self::refusals::Refusal;
 pub(crate) use self::tcp::TcpTransport;
 
@@ -178,6 +182,9 @@ pub(crate) trait Transport: Send + Sync {
 
     /// Stops comparing `[cluster] shards` with peers, because the metadata has replaced it.
     fn accept_any_shard_count(&self) {}
+
+    /// Which processes this one accepts, and whether they accept it.
+    fn processes(&self) -> &Processes;
 
     /// The unresolved handshake rejections between this node and its peers.
     fn refusals(&self) -> Vec<Refusal>;

@@ -12,6 +12,7 @@ mod answers;
 mod background;
 mod checks;
 mod clocks;
+mod copies;
 mod gateway;
 mod history;
 mod injected_bugs;

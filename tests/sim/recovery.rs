@@ -220,7 +220,7 @@ async fn led_by_first_node(seed: u64) -> (World, Users) {
 }
 
 /// Claims enough new keys through `node` to cover every shard.
-async fn grant_keys(users: &Users, node: usize, prefix: &str) {
+pub(super) async fn grant_keys(users: &Users, node: usize, prefix: &str) {
     let claims = (0..8).map(|key| async move {
         let name = Name { tenant: "acme", key: format!("{prefix}-{key}") };
         users.until_granted(node, &name, 1).await;

@@ -83,7 +83,9 @@ impl Client {
 
     /// Whether this process leads the meta group, as far as it knows.
     pub fn leads_metadata(&self) -> bool {
-        self.inner.router.leader(ShardId::META) == Some(self.inner.router.own())
+        let router = &self.inner.router;
+        router.leader(ShardId::META) == Some(router.own())
+            && !router.transport().processes().is_rejected()
     }
 
     /// The earlier policies that the cluster keeps, oldest first, without their text and terms.

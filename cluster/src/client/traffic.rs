@@ -16,6 +16,9 @@ impl Client {
         if let Some(reason) = (self.inner.obstacle)().filter(|_| self.router().own().is_gateway()) {
             return Readiness::NotReady(reason);
         }
+        if let Some(reason) = self.router().transport().processes().rejection() {
+            return Readiness::NotReady(reason);
+        }
         // The processes that serve better are in another cluster, so no comparison finds them.
         let status = &self.control().status;
         if status.former_peer().is_some() || status.predecessor() != Predecessor::Silent {

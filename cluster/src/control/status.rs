@@ -180,6 +180,26 @@ impl StatusReporter {
         self.router.shard_ids().filter(is_served).collect()
     }
 
+    /// Whether the leader of a shard is unconfirmed, and lacks the fit nodes to change that. A
+    /// replica keeps naming its last leader until there is another.
+    pub(crate) fn has_former_leader(&self, id: ShardId) -> bool {
+        let router = &self.router;
+        let Some(leader) = router.leader(id) else { return false };
+        let is_confirmed = if leader == router.own() {
+            router.replica(id).is_some_and(|it| !it.quorum_lost() && !it.is_fenced())
+        } else {
+            router.leader_applied(id).is_some() || router.has_detour(id)
+        };
+
+        let mut fit = router.fit_peers();
+        fit.extend(router.is_fit().then(|| router.own()));
+        let has_majority = router.metadata().shards.get(usize::from(id.0)).is_some_and(|it| {
+            2 * it.replicas.iter().filter(|node| fit.contains(node)).count() > it.replicas.len()
+        });
+        let may_be_new = has_majority && fit.contains(&leader);
+        !is_confirmed && !may_be_new
+    }
+
     fn shard_obstacle(&self, id: ShardId, connected: &[NodeId]) -> Option<String> {
         self.lasting_obstacle(id, connected).or_else(|| {
             let bottleneck = self.router.flow.path(id)?.blocked_by()?;

@@ -181,15 +181,15 @@ impl Monitor {
         let fault = if shutting_down {
             Some("is shutting down".to_owned())
         } else {
-            self.storage_fault(RELIABLE_WITHIN, STALL_TIMEOUT).or_else(|| {
-                let unfit = "cannot lead shards; check its /readyz and free disk space";
-                (!router.is_fit()).then(|| unfit.to_owned())
-            })
+            self.storage_fault(RELIABLE_WITHIN, STALL_TIMEOUT)
+                .or_else(|| Some(format!("cannot lead shards: {}", router.unfitness()?)))
         };
         let is_slow = self.state().pauses.is_slow(clock::now());
         let connected = router.transport().connected();
         let ephemeral_storage = self.state().ephemeral_storage;
-        Report { fault, connected, replicas: replicas.collect(), is_slow, ephemeral_storage }
+        let duplicates = router.transport().processes().duplicates();
+        let replicas = replicas.collect();
+        Report { fault, connected, replicas, is_slow, ephemeral_storage, duplicates }
     }
 
     fn stall(&self, id: ShardId, contact_within: Duration) -> Option<Stall> {

@@ -9,14 +9,14 @@ use super::ephemeral::EphemeralStorage;
 use crate::codec::{self, CodecError};
 use crate::features::HEALING;
 use crate::transport::rpc::{NO_SHARD, Opcode};
-use crate::transport::{CallError, Request, Transport};
+use crate::transport::{CallError, Duplicate, Request, Transport};
 use crate::types::{NodeId, ShardId};
 
 /// A report is built from memory, so this covers only the round trip.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A request names the newest format that its sender reads. Earlier releases ignore that.
-const REQUEST: &[u8] = &[codec::HEALTH_WITH_STORAGE];
+const REQUEST: &[u8] = &[codec::HEALTH_WITH_DUPLICATES];
 
 /// A node's view of itself. Faults are phrases that follow the words "node N".
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -32,6 +32,9 @@ pub(crate) struct Report {
     /// Encoded before the rest, if there is any.
     #[serde(skip)]
     pub(super) ephemeral_storage: Option<EphemeralStorage>,
+    /// The processes that it rejects. Encoded before the storage, if there are any.
+    #[serde(skip)]
+    pub(super) duplicates: Vec<Duplicate>,
 }
 
 /// The state of one replica.
@@ -68,13 +71,27 @@ impl Report {
     pub(super) fn respond(&self, version: u16, request: &[u8]) -> Vec<u8> {
         let report = self.encode(version);
         let reads_storage = request.first() >= Some(&codec::HEALTH_WITH_STORAGE);
-        match self.ephemeral_storage.filter(|_| reads_storage) {
+        let report = match self.ephemeral_storage.filter(|_| reads_storage) {
             Some(storage) => [vec![codec::HEALTH_WITH_STORAGE, storage as u8], report].concat(),
             None => report,
+        };
+
+        if self.duplicates.is_empty() || request.first() < Some(&codec::HEALTH_WITH_DUPLICATES) {
+            return report;
         }
+        codec::encode(codec::HEALTH_WITH_DUPLICATES, &(&self.duplicates, report))
     }
 
     fn from_response(bytes: &[u8]) -> Result<Self, CodecError> {
+        if codec::version_of(bytes) != Some(codec::HEALTH_WITH_DUPLICATES) {
+            return Self::decode_with_storage(bytes);
+        }
+        let (duplicates, report): (_, Vec<u8>) =
+            codec::decode(codec::HEALTH_WITH_DUPLICATES, bytes)?;
+        Ok(Self { duplicates, ..Self::decode_with_storage(&report)? })
+    }
+
+    fn decode_with_storage(bytes: &[u8]) -> Result<Self, CodecError> {
         let [codec::HEALTH_WITH_STORAGE, number, report @ ..] = bytes else {
             return Self::decode(bytes);
         };
@@ -121,6 +138,17 @@ mod tests {
 
         let received = Report::from_response(&report.respond(HEALING, REQUEST)).unwrap();
         assert_eq!(received.ephemeral_storage, ephemeral_storage);
+    }
+
+    #[test]
+    fn duplicates_are_sent_only_to_a_process_that_requests_them() {
+        let duplicate = Duplicate { node: NodeId(2), accepted: "a".into(), rejected: "b".into() };
+        let report = Report { duplicates: vec![duplicate], ..Report::default() };
+        let released = report.respond(HEALING, &[codec::HEALTH_WITH_STORAGE]);
+        assert_eq!(released, Report::default().encode(HEALING));
+
+        let received = Report::from_response(&report.respond(HEALING, REQUEST)).unwrap();
+        assert_eq!(received.duplicates, report.duplicates);
     }
 
     #[test]

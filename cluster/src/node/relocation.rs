@@ -27,24 +27,36 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const SEARCH_TIME: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(inner: Arc<Inner>, address: Address) {
-    let own = inner.config.id;
     while !is_member_with_own_directory(&inner) {
         sleep(ROUND).await;
     }
 
-    // This ends for good: a later difference is an operator's announcement of the next address.
-    while inner.router.recorded_address(own).is_some_and(|recorded| recorded != address) {
-        sleep(ROUND).await;
-        find_any_member(&inner).await;
-        let witnesses = advertise(&inner, &address).await;
-        record_if_proven(&inner, &address, &witnesses).await;
-    }
-
-    // A member that was down during the move still dials the old address.
+    let integrity = &inner.starter.integrity;
     loop {
+        let fenced_at = integrity.fenced_at();
+        claim(&inner, &address).await;
+
+        // A later difference is an operator's announcement of the next address, unless this node
+        // has caught up after a rollback: a copy of it may have recorded its own address meanwhile.
+        while integrity.fenced_at() == fenced_at || inner.router.alarm().is_some() {
+            sleep(ROUND).await;
+            // A member that was down during the move still dials the old address.
+            if inner.client.health().undialable().contains(&inner.config.id) {
+                advertise(&inner, &address).await;
+            }
+        }
+    }
+}
+
+/// Returns once the metadata has `address` for this node.
+async fn claim(inner: &Inner, address: &Address) {
+    let recorded = || inner.router.recorded_address(inner.config.id);
+    while recorded().is_some_and(|recorded| recorded != *address) {
         sleep(ROUND).await;
-        if inner.client.health().undialable().contains(&own) {
-            advertise(&inner, &address).await;
+        if inner.starter.integrity.is_accepted() {
+            find_any_member(inner).await;
+            let witnesses = advertise(inner, address).await;
+            record_if_proven(inner, address, &witnesses).await;
         }
     }
 }

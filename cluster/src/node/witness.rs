@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -39,7 +39,7 @@ const FINAL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs until the node stops.
 pub(super) async fn run(inner: Arc<Inner>) {
-    if let Some(alarm) = alarm(&inner.router) {
+    if let Some(alarm) = inner.router.alarm() {
         tracing::error!("{alarm}");
     }
     // Until then the directory may still be replaced by an empty one.
@@ -52,16 +52,7 @@ pub(super) async fn run(inner: Arc<Inner>) {
 /// Why the integrity checks keep this node from being ready.
 pub(super) fn obstacle(integrity: &Integrity, router: &Router) -> Option<String> {
     let starting = "waiting for peers to verify the data directory";
-    alarm(router).or_else(|| (!integrity.is_open()).then(|| starting.to_owned()))
-}
-
-/// The most serious fault of any replica here.
-pub(super) fn alarm(router: &Router) -> Option<String> {
-    let faults = router.groups().filter_map(|id| Some((id, router.replica(id)?.fault()?)));
-    Some(match faults.min_by_key(|(_, fault)| *fault == Fault::RolledBack)? {
-        (ShardId::META, fault) => format!("metadata group: {fault}"),
-        (shard, fault) => format!("shard {shard}: {fault}"),
-    })
+    router.alarm().or_else(|| (!integrity.is_open()).then(|| starting.to_owned()))
 }
 
 /// Answers a peer's report. Drops `reply` on failure, because a refusal means an older release.
@@ -72,7 +63,8 @@ pub(super) fn serve(
     body: Bytes,
     reply: Reply,
 ) {
-    if peer.is_gateway() || router.meta().borrow().removed.contains(&peer) {
+    let is_member = !peer.is_gateway() && !router.meta().borrow().removed.contains(&peer);
+    if !is_member || !integrity.is_accepted() {
         return;
     }
     task::spawn(async move {
@@ -136,6 +128,10 @@ async fn round(inner: &Inner, peer: NodeId) -> NodeId {
 
 async fn exchange(inner: &Inner, peer: NodeId) -> Result<(), CallError> {
     let (integrity, router) = (&inner.starter.integrity, &inner.router);
+    if !integrity.is_accepted() {
+        return Err(CallError::NotSent);
+    }
+
     let body = report(integrity, router, peer);
     let request = Request { kind: Opcode::Witness.into(), shard: ShardId::NODE, body };
     let response = inner.transport.call(peer, request, REPORT_TIMEOUT).await?;
@@ -172,10 +168,31 @@ async fn catch_up_from(inner: &Inner, peer: NodeId) {
     join_all(probes).await;
 }
 
+/// Takes the process through its startup checks, and again whenever its peers have rejected it.
 async fn supervise(inner: &Inner) {
+    let processes = inner.transport.processes();
+    let mut connect_grace = CONNECT_GRACE;
+    loop {
+        let take_part = async {
+            wait_for_witnesses(inner, connect_grace).await;
+            watch_replicas(inner).await;
+        };
+        tokio::select! {
+            biased;
+            () = processes.rejected() => inner.starter.integrity.start_over(),
+            () = take_part => {}
+        }
+
+        while processes.is_rejected() {
+            sleep(POLL).await;
+        }
+        // The dials have backed off by now, and a witness is known to run.
+        connect_grace = REPORT_GRACE;
+    }
+}
+
+async fn watch_replicas(inner: &Inner) {
     let integrity = &inner.starter.integrity;
-    wait_for_witnesses(inner).await;
-    integrity.open();
     loop {
         if take_override(inner, "accept-rollback").await {
             integrity.accept_rollback();
@@ -201,13 +218,25 @@ async fn supervise(inner: &Inner) {
     }
 }
 
-async fn wait_for_witnesses(inner: &Inner) {
-    let started = clock::now();
+async fn wait_for_witnesses(inner: &Inner, connect_grace: Duration) {
+    let integrity = &inner.starter.integrity;
+    let connect_until = clock::now() + connect_grace;
+
+    let cannot_reject = |peer| inner.transport.is_connected(peer) || inner.transport.is_down(peer);
+    wait_for_peers(inner, connect_until, cannot_reject).await;
+    integrity.accept_process();
+
+    wait_for_peers(inner, connect_until, |peer| integrity.is_verified(peer)).await;
+    integrity.open();
+}
+
+/// Waits until every other member is done, or its grace has passed.
+async fn wait_for_peers(inner: &Inner, connect_until: Instant, is_done: impl Fn(NodeId) -> bool) {
+    let respond_until = clock::now() + REPORT_GRACE;
     while inner.client.status().members.iter().any(|member| {
-        let grace = if member.connected { REPORT_GRACE } else { CONNECT_GRACE };
-        member.peer.id != inner.config.id
-            && !inner.starter.integrity.is_verified(member.peer.id)
-            && clock::now() < started + grace
+        let responds = member.connected || inner.transport.processes().awaits_verdict();
+        let until = if responds { respond_until } else { connect_until };
+        member.peer.id != inner.config.id && !is_done(member.peer.id) && clock::now() < until
     }) {
         sleep(STARTUP_POLL).await;
     }

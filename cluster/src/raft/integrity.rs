@@ -86,6 +86,9 @@ struct State {
     /// One more than the highest shard ID that this process has seen.
     shards: u16,
     sessions: BTreeMap<NodeId, Session>,
+    /// Whether all peers have had their chance to reject this process as a duplicate. The serial
+    /// numbers of a copy would fence its original.
+    is_accepted: bool,
     /// Whether all peers have had their chance to report a rollback since the process started.
     open: bool,
     /// Since when rolled-back replicas have refused requests.
@@ -127,6 +130,7 @@ impl Integrity {
             ledger,
             shards,
             sessions,
+            is_accepted: false,
             open,
             fenced_at,
             targets,
@@ -322,6 +326,31 @@ impl Integrity {
     /// Whether the startup exchange with `peer` is complete.
     pub(crate) fn is_verified(&self, peer: NodeId) -> bool {
         self.lock().is_verified(peer)
+    }
+
+    /// Allows reports to and from peers.
+    pub(crate) fn accept_process(&self) {
+        self.lock().is_accepted = true;
+    }
+
+    /// Whether [`Integrity::accept_process`] was called.
+    pub(crate) fn is_accepted(&self) -> bool {
+        self.lock().is_accepted
+    }
+
+    /// Returns to the state after a start, because another process may have acted as this node.
+    pub(crate) fn start_over(&self) {
+        let mut state = self.lock();
+        state.is_accepted = false;
+        state.open = false;
+        for session in state.sessions.values_mut() {
+            *session = Session { durable: session.durable, ..Session::default() };
+        }
+    }
+
+    /// When this process last detected a rollback, or else when it started.
+    pub(crate) fn fenced_at(&self) -> Instant {
+        self.lock().fenced_at
     }
 
     /// Allows Raft requests to and from verified peers.

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use super::Router;
 use super::confirmation::{Eligibility, fetch_confirmation};
-use crate::clock;
+use crate::clock::{self, ClockFault};
 use crate::codec;
+use crate::raft::Fault;
 use crate::runtime::task;
 use crate::shard::{ShardHandle, TransferError};
 use crate::timings::POLL_INTERVAL;
@@ -65,6 +66,40 @@ impl Router {
     /// Whether this node can lead shards.
     pub(crate) fn is_fit(&self) -> bool {
         self.eligibilities.own() == Eligibility::Fit
+    }
+
+    /// Why this process, or the worst of its replicas, is kept out of the cluster.
+    pub(crate) fn alarm(&self) -> Option<String> {
+        if let Some(rejection) = self.transport.processes().rejection() {
+            return Some(rejection);
+        }
+
+        let faults = self.groups().filter_map(|id| Some((id, self.replica(id)?.fault()?)));
+        Some(match faults.min_by_key(|(_, fault)| *fault == Fault::RolledBack)? {
+            (ShardId::META, fault) => format!("metadata group: {fault}"),
+            (shard, fault) => format!("shard {shard}: {fault}"),
+        })
+    }
+
+    /// Why this node cannot lead, if it cannot, and what its operator should do.
+    pub(crate) fn unfitness(&self) -> Option<String> {
+        if self.is_fit() {
+            return None;
+        }
+
+        Some(self.alarm().unwrap_or_else(|| match self.guard.reading().distrust {
+            Some(ClockFault::Unconfirmed { responding, needed }) => format!(
+                "it reaches {responding} of the {needed} nodes that make a majority. Start the \
+                 others, or check the links to them"
+            ),
+            Some(fault @ (ClockFault::Off { .. } | ClockFault::Misaligned { .. })) => {
+                format!("its {fault}. Check the time service of its host")
+            }
+            _ if self.has_full_disk(self.own) => {
+                "its disk is full. Free some space, or enlarge the volume".to_owned()
+            }
+            _ => "it is starting or stopping. If that lasts, check its /readyz".to_owned(),
+        }))
     }
 
     /// Whether a peer recently reported that it is stopping, or has another fault.

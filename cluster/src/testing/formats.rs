@@ -91,6 +91,11 @@ pub fn formats() -> Vec<Format> {
     all.push(Format::of::<raft::Entries, { codec::BACKUP_PART }>("backup part"));
     all.push(Format::of::<backup::JournalObject, { codec::BACKUP_JOURNAL }>("backup journal"));
     all.push(Format::of::<StorageReport, { codec::STORAGE_REPORT }>("storage report"));
+    all.push(
+        Format::of::<(Vec<transport::Duplicate>, Vec<u8>), { codec::HEALTH_WITH_DUPLICATES }>(
+            "health report with duplicates",
+        ),
+    );
     all.extend(envelopes());
     all
 }

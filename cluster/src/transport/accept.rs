@@ -152,6 +152,7 @@ async fn serve(stream: Connection, slot: &ConnectionSlot) {
     tokio::select! {
         biased;
         () = slot.leave.notified() => tracing::info!(node, "peer reconnected"),
+        () = stream.displaced() => {}
         end = read_requests(FrameReader::new(read), slot, &signs) => match end {
             _ if slot.inbound.outgoing.is_finishing() => {}
             Ok(()) => tracing::info!(node, "peer disconnected"),

@@ -33,6 +33,8 @@ pub(super) enum Ending {
     Failed(FrameError),
     /// The peer acknowledged nothing for too long.
     Stalled,
+    /// Another process has taken the place of either end.
+    Displaced,
 }
 
 impl Channel {
@@ -49,6 +51,7 @@ impl Channel {
 
         tokio::select! {
             biased;
+            () = stream.displaced() => Ending::Displaced,
             end = self.read_responses(reader, peer, pending, local, &signs) => {
                 end.map_or_else(Ending::Failed, |()| Ending::Closed)
             }

@@ -5,6 +5,7 @@
 //! a misissued certificate cannot relay it.
 
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker, ready};
@@ -17,6 +18,7 @@ use tokio_rustls::rustls::ConnectionCommon;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::handshake::HandshakeError;
+use super::processes::Seat;
 use crate::config::PeerTls;
 use crate::types::address::Address;
 
@@ -32,12 +34,20 @@ const LABEL: &[u8] = b"EXPORTER-oncegate peer handshake 1";
 /// A channel binding: unique to a TLS session and known only to its endpoints.
 pub(super) type SessionId = [u8; 32];
 
-/// A stream that may use TLS.
+/// What the handshake needs from a stream, beside its bytes.
 pub(super) trait Session {
     /// The channel binding; `None` for plaintext.
     fn session(&self) -> Option<SessionId> {
         None
     }
+
+    /// The peer's IP address.
+    fn source(&self) -> Option<IpAddr> {
+        None
+    }
+
+    /// Keeps the seat of the accepted peer for as long as the stream is open.
+    fn occupy(&mut self, _seat: Seat) {}
 }
 
 /// A connection to a peer. Clones share it, so that its reader, its writer and its tuner can use it
@@ -46,6 +56,8 @@ pub(super) trait Session {
 pub(super) struct Connection {
     shared: Arc<Mutex<Shared>>,
     session: Option<SessionId>,
+    /// `None` until the handshake has succeeded.
+    seat: Option<Seat>,
 }
 
 struct Shared {
@@ -112,7 +124,15 @@ impl Connection {
 
     fn new(stream: impl Stream + 'static, session: Option<SessionId>) -> Self {
         let shared = Shared { stream: Box::new(stream), credit: None, writer: None };
-        Self { shared: Arc::new(Mutex::new(shared)), session }
+        Self { shared: Arc::new(Mutex::new(shared)), session, seat: None }
+    }
+
+    /// Resolves when another process has taken the place of either end.
+    pub(super) async fn displaced(&self) {
+        match &self.seat {
+            Some(seat) => seat.revoked().await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Sets how many more bytes may be written, and returns whether the writer had run out.
@@ -124,7 +144,6 @@ impl Connection {
     }
 
     /// Gives access to the socket's addresses and options.
-    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux is tuned"))]
     pub(super) fn with_socket<T>(&self, access: impl FnOnce(&TcpStream) -> T) -> T {
         access(self.lock().stream.socket())
     }
@@ -142,6 +161,14 @@ fn session<D>(connection: &ConnectionCommon<D>) -> Result<SessionId, HandshakeEr
 impl Session for Connection {
     fn session(&self) -> Option<SessionId> {
         self.session
+    }
+
+    fn source(&self) -> Option<IpAddr> {
+        Some(self.with_socket(TcpStream::peer_addr).ok()?.ip().to_canonical())
+    }
+
+    fn occupy(&mut self, seat: Seat) {
+        self.seat = Some(seat);
     }
 }
 
@@ -168,7 +195,12 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.lock().stream).poll_read(cx, buf)
+        let before = buf.filled().len();
+        ready!(Pin::new(&mut self.lock().stream).poll_read(cx, buf))?;
+        if let Some(seat) = self.seat.as_ref().filter(|_| buf.filled().len() > before) {
+            seat.hear();
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -285,6 +285,7 @@ impl Link {
             Ending::Failed(error) => {
                 tracing::warn!(node, %error, "outbound peer connection failed")
             }
+            Ending::Displaced => tracing::info!(node, "a process was replaced; reconnecting"),
             Ending::Stalled => tracing::warn!(node, "peer timed out; reconnecting"),
         }
         ending

@@ -27,6 +27,8 @@ mod message;
 mod seal;
 
 use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
@@ -34,9 +36,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
 use self::exchange::Exchange;
-use self::message::{Hello, Opening, Versions};
+use self::message::{Hello, Opening, Verdict, Versions};
 use self::seal::{ClusterKey, Role};
 use super::connection::Session;
+use super::processes::{Meeting, Processes};
 use super::{Lane, PeerHello, Refusal, Service};
 use crate::clock::{ClockGuard, PingRound};
 use crate::codec;
@@ -59,6 +62,7 @@ pub(super) struct Identity {
     /// The configured shard count, or [`ANY_SHARD_COUNT`].
     shards: AtomicU16,
     instance: [u8; 16],
+    pub(super) processes: Arc<Processes>,
 }
 
 /// A failed handshake.
@@ -84,6 +88,9 @@ pub(super) enum HandshakeError {
     /// The peer authenticated, but one side rejected the other.
     #[error("{}", .0.reason)]
     Refused(Refusal),
+    /// [`Processes`] has reported the details.
+    #[error("two processes use one node ID")]
+    Duplicate,
 }
 
 impl Identity {
@@ -95,7 +102,13 @@ impl Identity {
             versions: SPOKEN,
             shards: config.shards.into(),
             instance,
+            processes: Processes::new(config.id, None).into(),
         }
+    }
+
+    /// Adds the node's peer address, by which others tell its process from a second one.
+    pub(super) fn listening_on(self, listener: SocketAddr) -> Self {
+        Self { processes: Processes::new(self.id, Some(listener)).into(), ..self }
     }
 
     /// The identity of a stateless gateway, which makes only outbound connections.
@@ -106,6 +119,7 @@ impl Identity {
             versions: SPOKEN,
             shards: config.shards.into(),
             instance: [0; 16],
+            processes: Processes::new(id, None).into(),
         }
     }
 
@@ -143,14 +157,15 @@ impl Identity {
             let mut exchange = Exchange::new(&self.keys[secret..=secret], stream, Role::Dialer);
             exchange.say(&Opening::new(self.id, to).encode()).await?;
             let theirs = exchange.receive_opening().await?;
+            let _undecided = self.processes.await_verdict();
             let sent_at = guard.boot();
-            exchange.say_sealed(&self.hello(guard, lane).encode()).await?;
+            let own = self.hello(guard, lane);
+            exchange.say_sealed(&own.encode()).await?;
             let hello = exchange.receive_hello().await.map_err(spurned)?;
             let round = PingRound { sent_at, wall: hello.wall, received_at: guard.boot() };
             let met = self.meet(theirs, Some(to), &hello);
             let ours = met.and_then(|peer| admitted(peer, service));
-            exchange.say_verdict(&ours).await?;
-            let peer = exchange.conclude(theirs.from, ours).await?;
+            let peer = self.conclude(exchange, theirs.from, [own, hello], ours).await?;
             guard.sample(peer.node, round);
             Ok(peer)
         };
@@ -177,15 +192,51 @@ impl Identity {
             exchange.say(&Opening::new(self.id, theirs.from).encode()).await?;
             let hello = exchange.receive_hello().await?;
             let round = PingRound { sent_at, wall: hello.wall, received_at: guard.boot() };
-            exchange.say_sealed(&self.hello(guard, hello.lane).encode()).await?;
+            let own = self.hello(guard, hello.lane);
+            exchange.say_sealed(&own.encode()).await?;
             let met = self.meet(theirs, None, &hello);
             let ours = met.and_then(|peer| admitted(peer, service));
-            exchange.say_verdict(&ours).await?;
-            let peer = exchange.conclude(theirs.from, ours).await?;
+            let peer = self.conclude(exchange, theirs.from, [own, hello], ours).await?;
             guard.sample(peer.node, round);
             Ok(peer)
         };
         timeout(TIMEOUT, shake).await.unwrap_or(Err(HandshakeError::TimedOut))
+    }
+
+    /// Exchanges verdicts, and returns the peer if both sides accept. A local refusal takes
+    /// precedence, because its reason is actionable on this node.
+    async fn conclude<S>(
+        &self,
+        mut exchange: Exchange<'_, S>,
+        peer: NodeId,
+        [own, theirs]: [Hello; 2],
+        admitted: Result<PeerHello, String>,
+    ) -> Result<PeerHello, HandshakeError>
+    where
+        S: AsyncRead + AsyncWrite + Session + Unpin,
+    {
+        let refused = |by_us, reason| HandshakeError::Refused(Refusal { peer, by_us, reason });
+        let hello = match admitted {
+            Ok(hello) => hello,
+            Err(reason) => {
+                drop(exchange.trade_verdicts(&Verdict::Refused(reason.clone())).await);
+                return Err(refused(true, reason));
+            }
+        };
+
+        let source = exchange.stream.source();
+        let meeting = Meeting { own: own.process, peer, theirs: theirs.process, source };
+        let judged = self.processes.judge(&meeting).await;
+        let verdict = judged.clone().map_or_else(Verdict::Objected, |_| Verdict::Admitted);
+        let objection = match exchange.trade_verdicts(&verdict).await? {
+            Verdict::Admitted => None,
+            Verdict::Objected(objection) => Some(objection),
+            Verdict::Refused(reason) => return Err(refused(false, reason)),
+        };
+
+        let seat = self.processes.conclude(&meeting, judged, objection);
+        exchange.stream.occupy(seat.ok_or(HandshakeError::Duplicate)?);
+        Ok(hello)
     }
 
     fn hello(&self, guard: &ClockGuard, lane: Lane) -> Hello {
@@ -195,6 +246,7 @@ impl Identity {
             instance: self.instance,
             wall: guard.wall(),
             lane,
+            process: self.processes.introduce(),
         }
     }
 

@@ -2,8 +2,11 @@
 //!
 //! It provides the guarantees of [`Transport`] and the limits of the TCP transport. It uses tokio's
 //! clock, so it works with paused time. Intended for current-thread runtimes.
+//!
+//! Links connect hosts. A host has the ID of its node, unless it runs a copy of that node.
 
 mod connection;
+mod dial;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -17,9 +20,10 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use self::connection::Connection;
-use super::{CallError, Caller, Delivery, Lane, Refusal, Request, Service, Transport, deadline};
+use super::{CallError, Delivery, Lane, Processes, Refusal, Request, Service, Transport, deadline};
 use crate::clock::ClockGuard;
 use crate::codec;
+use crate::features::RELEASE_0_9_OPERATIONS;
 #[cfg(feature = "testing")]
 use crate::testing::simulation::Machine;
 use crate::types::address::Address;
@@ -41,11 +45,19 @@ struct State {
     versions: BTreeMap<NodeId, u16>,
     /// The kinds of request that are lost from one node to another, except in the meta group.
     withheld: BTreeMap<(NodeId, NodeId), Vec<u8>>,
+    /// The pairs of processes between which a connection is being opened.
+    dialing: BTreeSet<(u64, u64)>,
     last_connection: u64,
+    last_member: u64,
 }
 
 #[derive(Clone)]
 struct Member {
+    host: NodeId,
+    node: NodeId,
+    /// Tells the successive processes of a host apart.
+    number: u64,
+    processes: Arc<Processes>,
     guard: Arc<ClockGuard>,
     service: Arc<dyn Service>,
     /// The node's machine. The node receives nothing while it is paused.
@@ -95,7 +107,8 @@ impl Default for LinkConditions {
 
 /// A node's access to the network.
 pub(crate) struct MemoryTransport {
-    own: NodeId,
+    host: NodeId,
+    processes: Arc<Processes>,
     network: MemoryNetwork,
     /// The peers that this node may call; `None` allows all.
     reached: Mutex<Option<BTreeSet<NodeId>>>,
@@ -111,28 +124,57 @@ impl MemoryNetwork {
             ways: BTreeMap::new(),
             versions: BTreeMap::new(),
             withheld: BTreeMap::new(),
+            dialing: BTreeSet::new(),
             last_connection: 0,
+            last_member: 0,
         };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Adds or restarts a node, and connects it to all others in both directions.
+    /// Like [`MemoryNetwork::join_at`], on the node's own host.
+    #[cfg(test)]
     pub(crate) fn join(
         &self,
-        own: NodeId,
+        node: NodeId,
         guard: Arc<ClockGuard>,
         service: Arc<dyn Service>,
     ) -> MemoryTransport {
-        self.leave(own);
+        self.join_at(node, node, guard, service)
+    }
+
+    /// Starts a process of `node` on `host`, and connects it to all others in both directions.
+    pub(crate) fn join_at(
+        &self,
+        host: NodeId,
+        node: NodeId,
+        guard: Arc<ClockGuard>,
+        service: Arc<dyn Service>,
+    ) -> MemoryTransport {
+        // A process that has not left has lost its power, and its peers have yet to notice.
+        for connection in self.take_where(|dialer, dialed| dialer == host || dialed == host) {
+            connection.abandon();
+        }
+
+        let mut state = self.lock();
+        let listener = ([127, 0, 0, 1], host.0 as u16).into();
+        let listener = (state.version(host) >= RELEASE_0_9_OPERATIONS).then_some(listener);
+        let processes = Arc::new(Processes::new(node, listener));
+        state.last_member += 1;
         let member = Member {
+            host,
+            node,
+            number: state.last_member,
+            processes: processes.clone(),
             guard,
             service,
             #[cfg(feature = "testing")]
             machine: Machine::current(),
         };
-        self.lock().members.insert(own, member);
+        state.members.insert(host, member);
+        drop(state);
+
         self.connect_all();
-        MemoryTransport { own, network: self.clone(), reached: Mutex::default() }
+        MemoryTransport { host, processes, network: self.clone(), reached: Mutex::default() }
     }
 
     /// Removes a node and closes its connections, as a crash would.
@@ -212,24 +254,6 @@ impl MemoryNetwork {
         self.lock().versions.insert(node, version);
     }
 
-    fn connect_all(&self) {
-        let mut state = self.lock();
-        let nodes: Vec<NodeId> = state.members.keys().copied().collect();
-        for (dialer, dialed) in nodes.iter().flat_map(|one| nodes.iter().map(|two| (*one, *two))) {
-            let severed = state.ways.get(&(dialer, dialed)).is_some_and(|way| way.severed);
-            if dialer == dialed || severed || state.connections.contains_key(&(dialer, dialed)) {
-                continue;
-            }
-            state.last_connection += 1;
-            let (from, to) = (state.members[&dialer].clone(), state.members[&dialed].clone());
-            let newest = |node| state.versions.get(&node).copied().unwrap_or(codec::WIRE);
-            let version = newest(dialer).min(newest(dialed));
-            let caller = Caller { node: dialer, connection: state.last_connection, version };
-            let connection = Connection::open(self, caller, (dialer, from), (dialed, to));
-            state.connections.insert((dialer, dialed), connection);
-        }
-    }
-
     fn close_between(&self, one: NodeId, other: NodeId) {
         self.close_where(|dialer, dialed| {
             (dialer, dialed) == (one, other) || (dialer, dialed) == (other, one)
@@ -237,16 +261,15 @@ impl MemoryNetwork {
     }
 
     fn close_where(&self, which: impl Fn(NodeId, NodeId) -> bool) {
-        let closed: Vec<_> = {
-            let mut state = self.lock();
-            state
-                .connections
-                .extract_if(.., |(dialer, dialed), _| which(*dialer, *dialed))
-                .collect()
-        };
-        for (_, connection) in closed {
+        for connection in self.take_where(which) {
             connection.close();
         }
+    }
+
+    fn take_where(&self, which: impl Fn(NodeId, NodeId) -> bool) -> Vec<Arc<Connection>> {
+        let mut state = self.lock();
+        let taken = state.connections.extract_if(.., |(from, to), _| which(*from, *to));
+        taken.map(|(_, connection)| connection).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -255,6 +278,15 @@ impl MemoryNetwork {
 }
 
 impl State {
+    fn version(&self, host: NodeId) -> u16 {
+        self.versions.get(&host).copied().unwrap_or(codec::WIRE)
+    }
+
+    fn outbound(&self, host: NodeId) -> impl Iterator<Item = &Arc<Connection>> {
+        let ours = self.connections.range((host, NodeId(0))..=(host, NodeId(u64::MAX)));
+        ours.map(|(_, connection)| connection)
+    }
+
     /// The arrival time of a frame sent now; `None` if it is dropped.
     fn arrival(&mut self, from: NodeId, to: NodeId, lane: Lane, bytes: usize) -> Option<Instant> {
         let way = self.ways.entry((from, to)).or_default();
@@ -283,6 +315,10 @@ impl State {
 }
 
 impl MemoryTransport {
+    fn connection(&self, to: NodeId) -> Option<Arc<Connection>> {
+        self.network.lock().outbound(self.host).find(|connection| connection.peer() == to).cloned()
+    }
+
     fn reaches(&self, node: NodeId) -> bool {
         let reached = self.reached.lock().expect("nothing panics while it holds them");
         reached.as_ref().is_none_or(|reached| reached.contains(&node))
@@ -303,8 +339,7 @@ impl Transport for MemoryTransport {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, CallError>> {
         let (deadline, _) = deadline(timeout);
-        let connection = self.network.lock().connections.get(&(self.own, to)).cloned();
-        let Some(connection) = connection.filter(|_| self.reaches(to)) else {
+        let Some(connection) = self.connection(to).filter(|_| self.reaches(to)) else {
             return Box::pin(ready(Err(CallError::NotSent)));
         };
         match connection.call(lane, request, deadline) {
@@ -314,24 +349,27 @@ impl Transport for MemoryTransport {
     }
 
     fn delivery(&self, to: NodeId) -> Delivery {
-        let free_at = self.network.lock().ways.get(&(self.own, to)).and_then(|way| way.free_at);
+        let free_at = self.network.lock().ways.get(&(self.host, to)).and_then(|way| way.free_at);
         let backlog = free_at.map_or(Duration::ZERO, |at| at.duration_since(Instant::now()));
         Delivery { backlog, ..Delivery::default() }
     }
 
     fn connected(&self) -> Vec<NodeId> {
         let state = self.network.lock();
-        let ours = state.connections.keys().filter(|(dialer, _)| *dialer == self.own);
-        ours.map(|(_, dialed)| *dialed).filter(|dialed| self.reaches(*dialed)).collect()
+        let peers = BTreeSet::from_iter(state.outbound(self.host).map(|it| it.peer()));
+        peers.into_iter().filter(|peer| self.reaches(*peer)).collect()
     }
 
     fn is_connected(&self, peer: NodeId) -> bool {
-        self.reaches(peer) && self.network.lock().connections.contains_key(&(self.own, peer))
+        self.reaches(peer) && self.connection(peer).is_some()
     }
 
     fn silence(&self, of: NodeId) -> Duration {
-        let connection = self.network.lock().connections.get(&(self.own, of)).cloned();
-        connection.map_or(Duration::ZERO, |connection| connection.silence())
+        self.connection(of).map_or(Duration::ZERO, |connection| connection.silence())
+    }
+
+    fn processes(&self) -> &Processes {
+        &self.processes
     }
 
     fn refusals(&self) -> Vec<Refusal> {
@@ -339,7 +377,7 @@ impl Transport for MemoryTransport {
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {
-        self.network.leave(self.own);
+        self.network.leave(self.host);
         Box::pin(ready(()))
     }
 }

@@ -23,6 +23,7 @@ use super::connection::Connection;
 use super::dial::Link;
 use super::handshake::{HandshakeError, Identity};
 use super::places::Places;
+use super::processes::Processes;
 use super::refusals::{Refusal, Refusals};
 use super::{CallError, Delivery, Lane, Request, Service, Transport, congestion};
 use crate::clock::ClockGuard;
@@ -40,6 +41,7 @@ pub(crate) struct TcpTransport {
     links: Mutex<BTreeMap<NodeId, Arc<Link>>>,
     /// Cleared on stop to break the reference cycle through the service.
     local: Mutex<Option<Arc<Local>>>,
+    processes: Arc<Processes>,
     refusals: Arc<Refusals>,
     slots: Arc<ConnectionSlots>,
     tasks: Arc<Tasks>,
@@ -75,7 +77,9 @@ impl TcpTransport {
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
         let refusals = Arc::new(Refusals::default());
-        let (identity, tls) = (Identity::new(config, instance), config.tls.clone());
+        let identity = Identity::new(config, instance).listening_on(listener.local_addr()?);
+        let processes = identity.processes.clone();
+        let tls = config.tls.clone();
         let local = Arc::new(Local::new(identity, tls, guard, service, refusals.clone()));
         let slots = Arc::new(ConnectionSlots::default());
         let tasks = Arc::new(Tasks(Mutex::new(Running { engines, ..Running::default() })));
@@ -83,7 +87,7 @@ impl TcpTransport {
             accept::accept_all(listener, local.clone(), slots.clone(), Arc::downgrade(&tasks));
         tasks.spawn(doorkeeper);
         let (links, local) = (Mutex::default(), Mutex::new(Some(local)));
-        let transport = Self { links, local, refusals, slots, tasks };
+        let transport = Self { links, local, processes, refusals, slots, tasks };
         transport.reach(&candidates(peers));
         Ok(transport)
     }
@@ -98,10 +102,11 @@ impl TcpTransport {
     ) -> Self {
         let refusals = Arc::new(Refusals::default());
         let (identity, tls) = (Identity::of_gateway(config, id), config.tls.clone());
+        let processes = identity.processes.clone();
         let local = Local::new(identity, tls, guard, service, refusals.clone());
         let (links, slots, tasks) = (Mutex::default(), Arc::default(), Arc::default());
         let local = Mutex::new(Some(Arc::new(local)));
-        let transport = Self { links, local, refusals, slots, tasks };
+        let transport = Self { links, local, processes, refusals, slots, tasks };
         transport.reach(&candidates(peers));
         transport
     }
@@ -200,6 +205,10 @@ impl Transport for TcpTransport {
 
     fn silence(&self, of: NodeId) -> Duration {
         self.lock().get(&of).map_or(Duration::ZERO, |link| link.silence())
+    }
+
+    fn processes(&self) -> &Processes {
+        &self.processes
     }
 
     fn refusals(&self) -> Vec<Refusal> {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use axum::extract::{Request, State};
 use axum::response::Response;
 use cluster::features::{FeatureStatus, SUPPORTED};
-use cluster::internal::ephemeral_storage;
+use cluster::internal::{duplicates, ephemeral_storage, has_former_leader, node_fault};
 use cluster::meta::{MemberState, Zones};
 use cluster::{
     Addresses, Client, ClusterTime, MemberStatus, NetworkStatus, NodeId, NodeStatus, ShardId,
@@ -86,6 +86,12 @@ pub(crate) struct NodeView<'a> {
     pub(crate) addr: String,
     pub(crate) connected: bool,
     pub(crate) fit: bool,
+    /// Why it is not fit, and the next step. The phrase follows the words "node N".
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) fault: Option<String>,
+    /// The further processes that run with its ID and a copy of its data directory.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) duplicates: Vec<DuplicateView>,
     /// `container_layer` or `tmpfs`, if its data directory is on storage that does not last.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ephemeral_storage: Option<String>,
@@ -95,6 +101,13 @@ pub(crate) struct NodeView<'a> {
     pub(crate) leads: usize,
     /// The number of replicas it hosts.
     pub(crate) replicas: usize,
+}
+
+/// The peer addresses of two processes with one node ID. Either may be the original.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct DuplicateView {
+    pub(crate) accepted: String,
+    pub(crate) rejected: String,
 }
 
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -150,7 +163,7 @@ pub(crate) struct TransferResponse {
     pub(crate) leader: u64,
 }
 
-/// `GET /v1/admin/cluster`: this process's view of nodes, shards and leaders.
+/// `GET /v1/admin/cluster`: returns this process's view of nodes, shards and leaders.
 #[utoipa::path(
     get,
     path = "/v1/admin/cluster",
@@ -168,16 +181,14 @@ pub(in crate::api) async fn status(
         None => None,
     };
     let backup = BackupView::load(&api.backend).await;
-    let (status, time) = (api.backend.status(), api.backend.cluster_time());
+    let status = without_former_leaders(&api.backend);
+    let time = api.backend.cluster_time();
     let zones = api.backend.zones();
     let network = api.backend.client().map(Client::network).unwrap_or_default();
     let (features, addresses) = (api.backend.features(), api.backend.addresses());
     let mut view = view(&status, &time, &features, &addresses, &zones, &network);
     if let Some(client) = api.backend.client() {
-        for node in &mut view.nodes {
-            let storage = ephemeral_storage(client, NodeId(node.id));
-            node.ephemeral_storage = storage.map(|storage| storage.name().to_owned());
-        }
+        view.nodes.iter_mut().for_each(|node| add_reports(client, node));
     }
     let progress = Some(api.backend.naming_state().1.progress);
     let former_namings = progress.filter(|it| !it.is_empty()).map(|it| NamingProgress::decode(&it));
@@ -195,6 +206,28 @@ pub(in crate::api) async fn status(
         resources: api.backend.client().map(ResourceView::all).unwrap_or_default(),
         ..view
     }))
+}
+
+fn without_former_leaders(backend: &Store) -> NodeStatus {
+    let mut status = backend.status();
+    for shard in &mut status.shards {
+        if backend.client().is_some_and(|client| has_former_leader(client, shard.shard)) {
+            shard.leader = None;
+        }
+    }
+    status
+}
+
+/// Adds what the health reports say about a node.
+fn add_reports(client: &Client, node: &mut NodeView<'_>) {
+    let id = NodeId(node.id);
+    node.ephemeral_storage = ephemeral_storage(client, id).map(|it| it.name().to_owned());
+    node.fault = node_fault(client, id).filter(|_| !node.fit);
+    node.duplicates = duplicates(client)
+        .into_iter()
+        .filter(|it| it.node == id)
+        .map(|it| DuplicateView { accepted: it.accepted, rejected: it.rejected })
+        .collect();
 }
 
 /// `POST /v1/admin/cluster/transfer`: transfers a shard's leadership.
@@ -263,6 +296,8 @@ fn view<'a>(
         addr: addresses.get(&member.peer.id).unwrap_or(&member.peer.addr.into()).to_string(),
         connected: member.connected,
         fit: member.fit,
+        fault: None,
+        duplicates: Vec::new(),
         ephemeral_storage: None,
         standing: match member.standing {
             MemberState::Joining => "joining",
@@ -280,7 +315,10 @@ fn view<'a>(
         id: shard.shard.0,
         leader: shard.leader.map(|leader| leader.0),
         region: shard.leader.and_then(region),
-        leader_reason: network.leaders.get(&shard.shard).map(|reason| reason.name()),
+        leader_reason: shard
+            .leader
+            .and(network.leaders.get(&shard.shard))
+            .map(|reason| reason.name()),
         replicas: ids(&shard.placement.replicas),
         moving_to: shard.placement.next.as_deref().map(ids),
         replica: shard.replica.map(|replica| ReplicaView {

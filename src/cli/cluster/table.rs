@@ -16,6 +16,7 @@ pub(super) fn table(status: &ClusterView<'_>) -> String {
     };
     lines.extend(status.nodes.iter().map(|node| node_line(status, node)));
     lines.extend(status.shards.iter().map(shard_line));
+    lines.extend(status.nodes.iter().map(fault_notices));
     lines += &super::network::lines(status);
     lines += &super::resources::lines(&status.resources);
     lines += &super::reshard::lines(&status.shard_sets);
@@ -32,6 +33,20 @@ pub(super) fn table(status: &ClusterView<'_>) -> String {
         .extend(status.quarantine.iter().filter(|it| it.ended_at.is_none()).map(quarantine_notice));
     lines.extend(status.feature_version.as_ref().map(feature_version));
     lines
+}
+
+fn fault_notices(node: &NodeView<'_>) -> String {
+    let id = node.id;
+    let fault = node.fault.iter().map(|it| format!("NOT ELIGIBLE: node {id} {}\n", printable(it)));
+    let duplicates = node.duplicates.iter().map(|it| {
+        format!(
+            "DUPLICATE NODE: node {id} runs at {}, and a second process at {} is rejected. One of \
+             them has a copy of the data directory; stop that one\n",
+            printable(&it.accepted),
+            printable(&it.rejected)
+        )
+    });
+    fault.chain(duplicates).collect()
 }
 
 fn storage_notice(node: &NodeView<'_>) -> Option<String> {

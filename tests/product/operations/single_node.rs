@@ -1,5 +1,6 @@
 //! `oncegate serve` without a process file, as a hosting platform runs it.
 
+mod copies;
 mod memory_limit;
 mod moves;
 mod redeploys;

@@ -51,6 +51,8 @@ impl Default for HostTuning {
 
 /// A simulated host, which runs at most one node process.
 pub struct Host {
+    /// Its name on the network, which is the node's ID unless it has a copy of another's disk.
+    name: NodeId,
     config: NodeConfig,
     pace: HostTuning,
     network: Network,
@@ -80,6 +82,7 @@ impl Host {
         seed: u64,
     ) -> Self {
         Self {
+            name: config.id,
             config,
             pace,
             network,
@@ -131,6 +134,7 @@ impl Host {
         machine.set_allows_log_reversion(self.allows_log_reversion);
         machine.set_rolled_back(self.is_rolled_back);
         let site = Site {
+            name: self.name,
             machine: machine.clone(),
             config: self.config.clone(),
             pace: self.pace.clone(),
@@ -151,7 +155,7 @@ impl Host {
                 machine.end();
                 self.disk = self.disk.kill();
                 self.records = self.records.crash(self.random.random());
-                self.network.0.leave(self.config.id);
+                self.network.0.leave(self.name);
                 Err(error)
             }
         }
@@ -162,7 +166,7 @@ impl Host {
         self.end();
         self.disk = self.disk.kill();
         self.records = self.records.crash(self.random.random());
-        self.network.0.leave(self.config.id);
+        self.network.0.leave(self.name);
     }
 
     /// Simulates a power failure. Some or all unsynced data is lost, and peers are not notified.
@@ -188,7 +192,7 @@ impl Host {
         machine.end();
         self.disk = self.disk.kill();
         self.records = self.records.crash(self.random.random());
-        self.network.0.leave(self.config.id);
+        self.network.0.leave(self.name);
     }
 
     /// Makes the next file sync fail.
@@ -239,6 +243,25 @@ impl Host {
         self.is_rolled_back = true;
     }
 
+    /// Creates a host that is called `name` on the network, with a copy of this one's disk. From
+    /// now on, either may count as rolled back.
+    pub fn duplicate(&mut self, name: NodeId) -> Self {
+        self.is_rolled_back = true;
+        self.running.iter().for_each(|running| running.machine.set_rolled_back(true));
+
+        let mut host = Self::new(
+            self.config.clone(),
+            self.pace.clone(),
+            self.network.clone(),
+            self.clock.clone(),
+            self.random.random(),
+        );
+        host.name = name;
+        host.allows_log_reversion = self.allows_log_reversion;
+        host.roll_back(self.copy_directory());
+        host
+    }
+
     /// Deletes a record behind the node's back. Call after a graceful shutdown.
     pub fn lose_record(&mut self, name: &RecordName) {
         self.records.lose(|key| key.ends_with(name.as_bytes()));
@@ -255,7 +278,7 @@ impl Drop for Host {
     /// The network and a node that is still on it hold each other.
     fn drop(&mut self) {
         self.end();
-        self.network.0.leave(self.config.id);
+        self.network.0.leave(self.name);
     }
 }
 
@@ -285,6 +308,7 @@ fn end_of(bytes: &[u8]) -> usize {
 
 /// The resources of a new process.
 struct Site {
+    name: NodeId,
     machine: Machine,
     config: NodeConfig,
     pace: HostTuning,
@@ -297,7 +321,7 @@ struct Site {
 impl Site {
     /// The simulated equivalent of [`Node::start`].
     async fn start(self) -> Result<Node, StartError> {
-        let Self { machine, config, pace, network, disk, records, slowness } = self;
+        let Self { name, machine, config, pace, network, disk, records, slowness } = self;
         let instance = random::draw();
         let (files, dir) = (Box::new(disk.clone()), &config.data_dir);
         let directory =
@@ -326,7 +350,7 @@ impl Site {
             config,
             addresses,
             FoundingOptions::default(),
-            |_, _, guard, service| Ok(Arc::new(network.0.join(id, guard, service))),
+            |_, _, guard, service| Ok(Arc::new(network.0.join_at(name, id, guard, service))),
         )
         .await
     }

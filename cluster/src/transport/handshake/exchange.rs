@@ -8,15 +8,13 @@ use super::HandshakeError;
 use super::message::{Hello, Opening, Verdict};
 use super::seal::{ClusterKey, Role, Transcript};
 use crate::transport::connection::Session;
-use crate::transport::{PeerHello, Refusal};
-use crate::types::NodeId;
 
 /// The maximum size of a handshake message. The largest is a verdict with a reason.
 pub(super) const MESSAGE_BYTES_MAX: usize = 1024;
 
 /// One side of a handshake.
 pub(super) struct Exchange<'a, S> {
-    stream: &'a mut S,
+    pub(super) stream: &'a mut S,
     role: Role,
     transcript: Transcript<'a>,
     /// Other keys that the peer may use. Its first seal selects the key for all that follow.
@@ -44,14 +42,16 @@ impl<'a, S: AsyncRead + AsyncWrite + Session + Unpin> Exchange<'a, S> {
         self.write(&[message, &seal].concat()).await
     }
 
-    /// Sends the verdict. Both sides send theirs concurrently, so neither enters the transcript.
-    pub(super) async fn say_verdict(
+    /// Sends the verdict, and returns the peer's. Both sides send theirs concurrently, so neither
+    /// enters the transcript.
+    pub(super) async fn trade_verdicts(
         &mut self,
-        ours: &Result<PeerHello, String>,
-    ) -> Result<(), HandshakeError> {
-        let message = Verdict::of(ours.as_ref().err()).encode();
+        ours: &Verdict,
+    ) -> Result<Verdict, HandshakeError> {
+        let message = ours.encode();
         let seal = self.transcript.seal(self.role, &message);
-        self.write(&[&message[..], &seal].concat()).await
+        self.write(&[&message[..], &seal].concat()).await?;
+        Verdict::decode(&self.receive_sealed().await?).ok_or(HandshakeError::Stranger("no verdict"))
     }
 
     pub(super) async fn receive_opening(&mut self) -> Result<Opening, HandshakeError> {
@@ -65,26 +65,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Session + Unpin> Exchange<'a, S> {
         let message = self.receive_sealed().await?;
         self.transcript.note(self.role.other(), &message);
         Hello::decode(&message).ok_or(HandshakeError::Stranger("no hello"))
-    }
-
-    /// Reads the peer's verdict and returns the peer if both sides accept. A local rejection takes
-    /// precedence, because its reason is actionable on this node.
-    pub(super) async fn conclude(
-        &mut self,
-        from: NodeId,
-        ours: Result<PeerHello, String>,
-    ) -> Result<PeerHello, HandshakeError> {
-        let received = self.receive_sealed().await;
-        let peer = ours.map_err(|reason| {
-            HandshakeError::Refused(Refusal { peer: from, by_us: true, reason })
-        })?;
-        let theirs = Verdict::decode(&received?).ok_or(HandshakeError::Stranger("no verdict"))?;
-        match theirs.refusal() {
-            None => Ok(peer),
-            Some(reason) => {
-                Err(HandshakeError::Refused(Refusal { peer: from, by_us: false, reason }))
-            }
-        }
     }
 
     async fn receive_sealed(&mut self) -> Result<Vec<u8>, HandshakeError> {

@@ -1,12 +1,15 @@
 //! Handshake messages. Their format is frozen; numbers are little endian.
 
 use std::fmt;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use protocol::Timestamp;
 
 use crate::runtime::random;
 use crate::transport::Lane;
+use crate::transport::processes::{Objection, Process};
 use crate::types::NodeId;
 
 /// The first bytes of every connection, in either direction.
@@ -14,15 +17,24 @@ const MAGIC: [u8; 8] = *b"oncegate";
 
 const OPENING_BYTES: usize = 8 + 8 + 8 + 32;
 const HELLO_BYTES: usize = 2 + 2 + 2 + 16 + 8;
+const PROCESS_BYTES: usize = 8 + 8 + 1 + 16 + 2;
 
 /// Longer rejection reasons are truncated.
 const REASON_BYTES_MAX: usize = 512;
 
-/// Follows the hello of a control connection.
+/// Follows the hello, if it is for a control connection or has a [`Process`].
+const DATA_LANE: u8 = 0;
 const CONTROL_LANE: u8 = 1;
 
 const ADMITTED: u8 = 0;
 const REFUSED: u8 = 1;
+
+/// These start the reason of an [`Objection`]. Earlier releases drop them as control characters.
+const DUPLICATE: u8 = 1;
+const NOT_YET: u8 = 2;
+
+/// Only earlier releases show this reason.
+const NOT_YET_REASON: &str = "the peer takes no connections while another process has its node ID";
 
 /// The first message: sender, intended recipient and a nonce that prevents replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +79,7 @@ pub(super) struct Hello {
     pub(super) instance: [u8; 16],
     pub(super) wall: Timestamp,
     pub(super) lane: Lane,
+    pub(super) process: Option<Process>,
 }
 
 impl Hello {
@@ -79,6 +92,11 @@ impl Hello {
         bytes.put_u64_le(self.wall.as_millis());
         if self.lane == Lane::Control {
             bytes.put_u8(CONTROL_LANE);
+        } else if self.process.is_some() {
+            bytes.put_u8(DATA_LANE);
+        }
+        if let Some(process) = self.process {
+            encode_process(process, &mut bytes);
         }
         bytes
     }
@@ -94,8 +112,29 @@ impl Hello {
         bytes.copy_to_slice(&mut instance);
         let wall = Timestamp::from_millis(bytes.get_u64_le());
         let lane = if bytes.first() == Some(&CONTROL_LANE) { Lane::Control } else { Lane::Data };
-        Some(Self { versions, shards, instance, wall, lane })
+        let process = bytes.get(1..=PROCESS_BYTES).map(decode_process);
+        Some(Self { versions, shards, instance, wall, lane, process })
     }
+}
+
+fn encode_process(process: Process, bytes: &mut Vec<u8>) {
+    let ip = match process.listener.ip() {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+        IpAddr::V6(ip) => ip,
+    };
+    bytes.put_u64_le(process.id);
+    bytes.put_u64_le(process.uptime.as_millis() as u64);
+    bytes.put_u8(process.is_rejected.into());
+    bytes.put_u128_le(ip.to_bits());
+    bytes.put_u16_le(process.listener.port());
+}
+
+fn decode_process(mut bytes: &[u8]) -> Process {
+    let id = bytes.get_u64_le();
+    let uptime = Duration::from_millis(bytes.get_u64_le());
+    let is_rejected = bytes.get_u8() != 0;
+    let ip = Ipv6Addr::from_bits(bytes.get_u128_le()).to_canonical();
+    Process { id, uptime, is_rejected, listener: SocketAddr::new(ip, bytes.get_u16_le()) }
 }
 
 /// A range of wire versions.
@@ -121,36 +160,34 @@ impl fmt::Display for Versions {
 
 /// Acceptance or rejection of the peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Verdict(Option<String>);
+pub(super) enum Verdict {
+    Admitted,
+    /// The peer does not fit this cluster, for this reason.
+    Refused(String),
+    Objected(Objection),
+}
 
 impl Verdict {
-    /// A rejection if there is a reason, otherwise an acceptance.
-    pub(super) fn of(reason: Option<&String>) -> Self {
-        Self(reason.cloned())
-    }
-
-    /// The rejection reason, if any.
-    pub(super) fn refusal(self) -> Option<String> {
-        self.0
-    }
-
     pub(super) fn encode(&self) -> Vec<u8> {
-        let Some(reason) = &self.0 else { return vec![ADMITTED] };
-        let mut bytes = vec![REFUSED];
-        bytes.put_slice(&reason.as_bytes()[..reason.floor_char_boundary(REASON_BYTES_MAX)]);
-        bytes
+        let (kind, reason): (&[u8], &str) = match self {
+            Self::Admitted => (&[ADMITTED], ""),
+            Self::Refused(reason) => (&[REFUSED], reason),
+            Self::Objected(Objection::Duplicate(reason)) => (&[REFUSED, DUPLICATE], reason),
+            Self::Objected(Objection::NotYet) => (&[REFUSED, NOT_YET], NOT_YET_REASON),
+        };
+        [kind, &reason.as_bytes()[..reason.floor_char_boundary(REASON_BYTES_MAX)]].concat()
     }
 
     /// Strips control characters from the reason, which is remote input shown in terminals.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        match bytes.split_first()? {
-            (&ADMITTED, []) => Some(Self(None)),
-            (&REFUSED, reason) => {
-                let reason = String::from_utf8_lossy(reason);
-                Some(Self(Some(reason.chars().filter(|c| !c.is_control()).collect())))
-            }
-            _ => None,
-        }
+        let text = |reason| String::from_utf8_lossy(reason).replace(char::is_control, "");
+        Some(match bytes {
+            [ADMITTED] => Self::Admitted,
+            [REFUSED, DUPLICATE, reason @ ..] => Self::Objected(Objection::Duplicate(text(reason))),
+            [REFUSED, NOT_YET, ..] => Self::Objected(Objection::NotYet),
+            [REFUSED, reason @ ..] => Self::Refused(text(reason)),
+            _ => return None,
+        })
     }
 }
 
@@ -168,9 +205,25 @@ mod tests {
             instance: [5; 16],
             wall: Timestamp::from_millis(7),
             lane: Lane::Control,
+            process: None,
         };
         assert_eq!(Hello::decode(&hello.encode()), Some(hello));
-        for verdict in [Verdict(None), Verdict(Some("because".to_owned()))] {
+
+        for (lane, listener) in [(Lane::Data, "127.0.0.1:7101"), (Lane::Control, "[::1]:7102")] {
+            let listener = listener.parse().unwrap();
+            let uptime = Duration::from_secs(9);
+            let process = Some(Process { id: 8, uptime, is_rejected: true, listener });
+            let hello = Hello { lane, process, ..hello };
+            assert_eq!(Hello::decode(&hello.encode()), Some(hello));
+            assert!(hello.encode().starts_with(&Hello { process: None, ..hello }.encode()));
+        }
+
+        for verdict in [
+            Verdict::Admitted,
+            Verdict::Refused("because".to_owned()),
+            Verdict::Objected(Objection::Duplicate("because".to_owned())),
+            Verdict::Objected(Objection::NotYet),
+        ] {
             assert_eq!(Verdict::decode(&verdict.encode()), Some(verdict));
         }
     }
@@ -188,6 +241,7 @@ mod tests {
             instance: [5; 16],
             wall: Timestamp::from_millis(7),
             lane: Lane::Data,
+            process: None,
         };
         let mut expected = vec![1, 0, 2, 0, 4, 3];
         expected.extend([5; 16]);
@@ -209,11 +263,13 @@ mod tests {
 
     #[test]
     fn a_reason_is_cut_at_a_whole_character_and_cannot_steer_a_terminal() {
-        let long = Verdict(Some("é".repeat(400)));
-        let Some(Verdict(Some(cut))) = Verdict::decode(&long.encode()) else { panic!("no reason") };
+        let long = Verdict::Refused("é".repeat(400));
+        let Some(Verdict::Refused(cut)) = Verdict::decode(&long.encode()) else {
+            panic!("no reason")
+        };
         assert_eq!(cut, "é".repeat(256));
-        let sly = Verdict(Some("a\u{1b}[2Jb\n".to_owned()));
-        assert_eq!(Verdict::decode(&sly.encode()), Some(Verdict(Some("a[2Jb".to_owned()))));
+        let sly = Verdict::Refused("a\u{1b}[2Jb\n".to_owned());
+        assert_eq!(Verdict::decode(&sly.encode()), Some(Verdict::Refused("a[2Jb".to_owned())));
     }
 
     #[test]

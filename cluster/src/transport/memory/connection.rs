@@ -13,6 +13,7 @@ use super::super::frame::{BODY_BYTES_MAX, frame_bytes};
 use super::super::inflight::InflightRequests;
 use super::super::outgoing::WAITING_BYTES_MAX;
 use super::super::pending::{Pending, Waiting};
+use super::super::processes::Seat;
 use super::super::{CallError, Caller, Lane, Reply, Request, Response, Route, share_of};
 use super::{Member, MemoryNetwork};
 use crate::clock::PingRound;
@@ -27,9 +28,11 @@ const LOSS_NOTICED_AFTER: Duration = Duration::from_secs(2);
 /// A connection from one node to another.
 pub(super) struct Connection {
     network: MemoryNetwork,
-    dialer: (NodeId, Member),
-    dialed: (NodeId, Member),
+    dialer: Member,
+    dialed: Member,
     caller: Caller,
+    /// The seat that each [`Direction`] has given to the other end, until the connection closes.
+    seats: Mutex<Option<[Seat; 2]>>,
     pending: Arc<Pending>,
     serving: InflightRequests,
     requests: Pipe,
@@ -79,24 +82,58 @@ impl Connection {
     pub(super) fn open(
         network: &MemoryNetwork,
         caller: Caller,
-        dialer: (NodeId, Member),
-        dialed: (NodeId, Member),
+        dialer: Member,
+        dialed: Member,
+        seats: [Seat; 2],
     ) -> Arc<Self> {
+        let [at_dialer, at_dialed] = seats.each_ref().map(Seat::revoked);
         let connection = Arc::new(Self {
             network: network.clone(),
             dialer,
             dialed,
             caller,
+            seats: Mutex::new(Some(seats)),
             pending: Arc::default(),
             serving: InflightRequests::default(),
             requests: Pipe::default(),
             responses: Pipe::default(),
             closed: AtomicBool::new(false),
         });
-        connection.dialed.1.spawn(connection.clone().run_requests());
-        connection.dialer.1.spawn(connection.clone().run_responses());
-        connection.dialer.1.spawn(connection.clone().run_pings());
+        let shared = || connection.clone();
+        connection.dialed.spawn(shared().run_until(at_dialed, shared().run_requests()));
+        connection.dialer.spawn(shared().run_until(at_dialer, shared().run_responses()));
+        connection.dialer.spawn(shared().run_pings());
         connection
+    }
+
+    /// The node that was dialed.
+    pub(super) fn peer(&self) -> NodeId {
+        self.dialed.node
+    }
+
+    /// Does the `work` of one end, and dials again if that end revokes its seat.
+    async fn run_until(
+        self: Arc<Self>,
+        revoked: impl Future<Output = ()>,
+        work: impl Future<Output = ()>,
+    ) {
+        tokio::select! {
+            biased;
+            () = revoked => {}
+            () = work => {}
+        }
+        if !self.is_closed() {
+            self.network.close_where(|from, to| from == self.dialer.host && to == self.dialed.host);
+            self.network.connect_all();
+        }
+    }
+
+    fn seats(&self) -> MutexGuard<'_, Option<[Seat; 2]>> {
+        self.seats.lock().expect("no holder panics")
+    }
+
+    fn hear(&self, at: Direction) {
+        self.seats().iter().for_each(|seats| seats[at as usize].hear());
     }
 
     /// Sends a request.
@@ -107,7 +144,7 @@ impl Connection {
         until: Instant,
     ) -> Result<Waiting, CallError> {
         let waiting = self.pending.begin(lane, request.kind)?;
-        if self.network.lock().is_withheld(self.dialer.0, self.dialed.0, &request) {
+        if self.network.lock().is_withheld(self.dialer.host, self.dialed.host, &request) {
             self.reply(lane, waiting.call(), Response::Lost);
             return Ok(waiting);
         }
@@ -135,7 +172,7 @@ impl Connection {
         bytes: usize,
         bound: usize,
     ) -> bool {
-        let (dialer, dialed) = (self.dialer.0, self.dialed.0);
+        let (dialer, dialed) = (self.dialer.host, self.dialed.host);
         let (pipe, from, to) = match towards {
             Direction::Dialed => (&self.requests, dialer, dialed),
             Direction::Dialer => (&self.responses, dialed, dialer),
@@ -166,7 +203,7 @@ impl Connection {
     fn lose(&self, packet: &Packet) {
         let (Packet::Request { call, .. } | Packet::Reply { call, .. }) = *packet else { return };
         let pending = self.pending.clone();
-        self.dialer.1.spawn(async move {
+        self.dialer.spawn(async move {
             sleep(LOSS_NOTICED_AFTER).await;
             pending.lose(call);
         });
@@ -195,10 +232,11 @@ impl Connection {
 
     async fn run_requests(self: Arc<Self>) {
         while let Some(packet) = self.receive(&self.requests).await {
-            if self.network.lock().is_cut(self.dialer.0, self.dialed.0) {
+            if self.network.lock().is_cut(self.dialer.host, self.dialed.host) {
                 self.lose(&packet);
                 continue;
             }
+            self.hear(Direction::Dialed);
             match packet {
                 Packet::Request { lane, call, request, until } => {
                     let bytes = request.body.len();
@@ -207,11 +245,11 @@ impl Connection {
                     } else if !self.is_closed() {
                         let path = Arc::new(ReturnPath(self.clone(), lane));
                         let reply = Reply::new(path, call, bytes, until);
-                        self.dialed.1.service.serve(self.caller, request, reply);
+                        self.dialed.service.serve(self.caller, request, reply);
                     }
                 }
                 Packet::Ping { sent_at } => {
-                    let pong = Packet::Pong { sent_at, wall: self.dialed.1.guard.wall() };
+                    let pong = Packet::Pong { sent_at, wall: self.dialed.guard.wall() };
                     self.send(Direction::Dialer, Lane::Control, pong, 8, usize::MAX);
                 }
                 Packet::Reply { .. } | Packet::Pong { .. } => unreachable!("goes the other way"),
@@ -221,17 +259,18 @@ impl Connection {
 
     async fn run_responses(self: Arc<Self>) {
         while let Some(packet) = self.receive(&self.responses).await {
-            if self.network.lock().is_cut(self.dialed.0, self.dialer.0) {
+            if self.network.lock().is_cut(self.dialed.host, self.dialer.host) {
                 self.lose(&packet);
                 continue;
             }
+            self.hear(Direction::Dialer);
             match packet {
                 Packet::Reply { call, response } => self.pending.respond(call, response),
                 Packet::Pong { sent_at, wall } => {
                     self.pending.record_activity();
-                    let guard = &self.dialer.1.guard;
+                    let guard = &self.dialer.guard;
                     guard.sample(
-                        self.dialed.0,
+                        self.dialed.node,
                         PingRound { sent_at, wall, received_at: guard.boot() },
                     );
                 }
@@ -244,7 +283,7 @@ impl Connection {
         let mut ticks = interval(TICK);
         while !self.is_closed() {
             ticks.tick().await;
-            let ping = Packet::Ping { sent_at: self.dialer.1.guard.boot() };
+            let ping = Packet::Ping { sent_at: self.dialer.guard.boot() };
             self.send(Direction::Dialed, Lane::Control, ping, 0, usize::MAX);
         }
     }
@@ -259,13 +298,24 @@ impl Connection {
         }
     }
 
+    /// Closes the connection, but keeps its seats for as long as TCP takes to notice a dead peer.
+    pub(super) fn abandon(&self) {
+        let seats = self.seats().take();
+        tokio::spawn(async move {
+            sleep(LOSS_NOTICED_AFTER).await;
+            drop(seats);
+        });
+        self.close();
+    }
+
     /// Fails pending calls and notifies the service. Packets in flight are lost.
     pub(super) fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
+        self.seats().take();
         self.pending.close();
         self.requests.changed.notify_one();
         self.responses.changed.notify_one();
-        self.dialed.1.service.closed(self.caller);
+        self.dialed.service.closed(self.caller);
     }
 
     fn is_closed(&self) -> bool {

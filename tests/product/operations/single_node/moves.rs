@@ -13,13 +13,13 @@ use crate::support::upstream::Upstream;
 use crate::support::{run, until};
 
 /// The hosts of nodes 1 to 3, which share a backup.
-struct Hosts {
-    hosts: [Host; 3],
-    peers: [SocketAddr; 3],
+pub(super) struct Hosts {
+    pub(super) hosts: [Host; 3],
+    pub(super) peers: [SocketAddr; 3],
 }
 
 impl Hosts {
-    async fn grow(upstream: &Upstream) -> (Self, Vec<Instance>) {
+    pub(super) async fn grow(upstream: &Upstream) -> (Self, Vec<Instance>) {
         let mut hosts = [(); 3].map(|()| Host::new(upstream));
         let backup = hosts[0].path("backup");
         fs::create_dir(&backup).unwrap();
@@ -42,7 +42,7 @@ impl Hosts {
         (cluster, nodes)
     }
 
-    fn spawn(&self, id: usize, joins: usize) -> Instance {
+    pub(super) fn spawn(&self, id: usize, joins: usize) -> Instance {
         let join = format!("--node-id {id} --join {}", self.peers[joins - 1]);
         let join = if id == 1 { "" } else { &join };
         self.hosts[id - 1].spawn(&format!("--advertise {} {join}", self.peers[id - 1]))

@@ -78,6 +78,7 @@ export function clusterNotices(cluster) {
       ),
     backupNotice(cluster),
     cluster.nodes.filter((node) => node.ephemeral_storage).map(storageNotice),
+    cluster.nodes.flatMap(duplicateNotices),
     networkNotices(cluster),
     short > 0 &&
       notice(
@@ -98,6 +99,18 @@ export function clusterNotices(cluster) {
         `Feature version ${version.supported} is waiting for ${version.waiting_for.join(", ")}.`,
       ),
   ];
+}
+
+/** @param {NodeView} node */
+function duplicateNotices(node) {
+  return (node.duplicates ?? []).map(({ accepted, rejected }) =>
+    notice(
+      "warn",
+      h("strong", {}, `Two processes run as node ${node.id}. `),
+      `The cluster uses the one at ${accepted}, and rejects the one at ${rejected}. `,
+      "One of them has a copy of the data directory; stop that one.",
+    ),
+  );
 }
 
 /** @param {NodeView} node */

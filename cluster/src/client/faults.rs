@@ -1,0 +1,20 @@
+//! What the nodes' health reports say about each node. These functions read only memory.
+
+use super::Client;
+use crate::transport::Duplicate;
+use crate::types::{NodeId, ShardId};
+
+/// Why `node` cannot be relied on, and the next step. The phrase follows the words "node N".
+pub fn node_fault(client: &Client, node: NodeId) -> Option<String> {
+    client.health().fault(node)
+}
+
+/// The node IDs that two running processes use.
+pub fn duplicates(client: &Client) -> Vec<Duplicate> {
+    client.health().duplicates()
+}
+
+/// Whether the known leader of `shard` is only the last one before an outage.
+pub fn has_former_leader(client: &Client, shard: ShardId) -> bool {
+    client.control().status.has_former_leader(shard)
+}

@@ -1,0 +1,62 @@
+//! What the connections with one accepted process share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// The right of a process to be connected. The registry holds one clone, and connections the rest.
+#[derive(Clone)]
+pub(in crate::transport) struct Seat(Arc<Shared>);
+
+struct Shared {
+    since: Instant,
+    heard_after_ms: AtomicU64,
+    /// Apart from the rest, so that waiting for it does not count as a connection.
+    revocation: Arc<Revocation>,
+}
+
+#[derive(Default)]
+struct Revocation {
+    is_final: AtomicBool,
+    changed: Notify,
+}
+
+impl Seat {
+    pub(super) fn new(since: Instant) -> Self {
+        Self(Arc::new(Shared { since, heard_after_ms: 0.into(), revocation: Arc::default() }))
+    }
+
+    /// Notes that something has arrived from the process.
+    pub(in crate::transport) fn hear(&self) {
+        let after_ms = self.0.since.elapsed().as_millis() as u64;
+        self.0.heard_after_ms.store(after_ms, Ordering::Relaxed);
+    }
+
+    /// Resolves when the connections must close.
+    pub(in crate::transport) fn revoked(&self) -> impl Future<Output = ()> + Send + use<> {
+        let revocation = self.0.revocation.clone();
+        async move {
+            let changed = revocation.changed.notified();
+            if !revocation.is_final.load(Ordering::SeqCst) {
+                changed.await;
+            }
+        }
+    }
+
+    pub(super) fn heard_at(&self) -> Instant {
+        self.0.since + Duration::from_millis(self.0.heard_after_ms.load(Ordering::Relaxed))
+    }
+
+    /// Whether the process has a connection that may stay open.
+    pub(super) fn is_taken(&self) -> bool {
+        Arc::strong_count(&self.0) > 1 && !self.0.revocation.is_final.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn revoke(&self) {
+        self.0.revocation.is_final.store(true, Ordering::SeqCst);
+        self.0.revocation.changed.notify_waiters();
+    }
+}
