@@ -15,9 +15,6 @@ LINK_FLOOD_SECONDS = 20
 # A window holds only a few requests, so chance takes a light holder beyond its share at times.
 FAILED_SHARE_MAX = 0.1
 
-# Gateways do not know each other's holders, and divide a link only roughly.
-FAILED_SHARE_APART_MAX = 0.33
-
 # This many slow requests exceed the body memory.
 BODY_MEMORY = "32MiB"
 HELD_REQUESTS = 600
@@ -51,8 +48,8 @@ async def require_named_holder(trial: Trial, region: str, seconds: int) -> None:
     trial.require(is_named, "the status named no holder of the links")
 
 
-async def fill_links(trial: Trial, who: str, regions: str, size: int, allowed: float) -> None:
-    """Offer twice what the links carry. The others may lose the `allowed` share."""
+async def fill_links(trial: Trial, who: str, regions: str, size: int) -> None:
+    """Offer twice what the links carry."""
     heavy = offender(trial, who, Load(2 * NARROW_BYTES_PER_SECOND / size / len(regions), size))
     trial.cluster.network.links.narrow(NARROW_BYTES_PER_SECOND)
 
@@ -71,7 +68,7 @@ async def fill_links(trial: Trial, who: str, regions: str, size: int, allowed: f
     # The queue that reveals a full link delays everyone.
     later = [payment for payment in light if payment.started >= since + GRACE_SECONDS]
     failed = sum(not payment.succeeded for payment in later)
-    trial.require(failed <= allowed * len(later), f"the light holder lost over {allowed:.0%}")
+    trial.require(failed <= FAILED_SHARE_MAX * len(later), "the light holder lost over a tenth")
     require_shortage(trial, heavy)
 
 

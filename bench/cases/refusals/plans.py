@@ -87,8 +87,7 @@ def _draw_step(random: Random) -> list[Event]:
 
 
 def _full_links(who: str, heavy: str, light: str, size: int) -> Plan:
-    allowed = floods.FAILED_SHARE_MAX if heavy == light else floods.FAILED_SHARE_APART_MAX
-    flood = partial(floods.fill_links, who=who, regions=heavy, size=size, allowed=allowed)
+    flood = partial(floods.fill_links, who=who, regions=heavy, size=size)
     load = Load(4 / len(light), 8000)
     return Plan([[flood]], load, light, has_tenants=who == "tenant")
 
