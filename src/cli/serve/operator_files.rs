@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -11,6 +12,9 @@ use crate::cli::CliError;
 use crate::cli::data_dir::root_of;
 
 const FILES: [&str; 2] = ["accept-rollback", "accept-divergence"];
+
+/// Exists in the node's directory once a release that watches these files has run there.
+const WATCHED: &str = "operator-files";
 
 const POLL: Duration = Duration::from_millis(500);
 
@@ -28,6 +32,10 @@ pub(super) fn watch(node_dir: &Path) -> Result<(), CliError> {
 }
 
 fn poll(root: &Path, node_dir: &Path) {
+    if let Err(error) = discard_leftovers(root, node_dir) {
+        return tracing::warn!(%error, "signal files take effect only in the folder `data`");
+    }
+
     loop {
         for file in FILES.into_iter().filter(|file| root.join(file).exists()) {
             if let Err(error) = hand_over(file, root, node_dir) {
@@ -37,6 +45,22 @@ fn poll(root: &Path, node_dir: &Path) {
         #[expect(clippy::disallowed_methods, reason = "polls a directory")]
         thread::sleep(POLL);
     }
+}
+
+/// Earlier releases ignored these files and left them in place. In a snapshot from that time, such
+/// a file would accept a rollback that no operator has seen.
+fn discard_leftovers(root: &Path, node_dir: &Path) -> io::Result<()> {
+    let marker = node_dir.join(WATCHED);
+    if marker.exists() {
+        return Ok(());
+    }
+
+    for file in FILES.into_iter().filter(|file| root.join(file).exists()) {
+        fs::remove_file(root.join(file))?;
+        File::open(root)?.sync_all()?;
+        tracing::warn!(file, "deleted a signal file from before this release; it had no effect");
+    }
+    File::options().write(true).create_new(true).mode(0o600).open(marker).map(drop)
 }
 
 /// The removal is durable first, so that no crash lets one file count twice. A rename would also

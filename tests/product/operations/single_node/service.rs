@@ -147,6 +147,23 @@ fn operator_files_work_in_both_directories() {
 }
 
 #[test]
+fn operator_file_from_before_a_start_counts_unless_an_earlier_release_left_it() {
+    run(async {
+        let host = Host::new(&Upstream::start().await);
+        let file = host.path("volume/accept-rollback");
+        host.deploy("").await.stop().await;
+        fs::write(&file, "").unwrap();
+        host.deploy("").await.logs("operator override").await;
+
+        fs::remove_file(host.path("volume/data/operator-files")).unwrap();
+        fs::write(&file, "").unwrap();
+        let node = host.deploy("").await;
+        node.logs("deleted a signal file").await;
+        assert!(!file.exists() && !node.log().contains("operator override"));
+    });
+}
+
+#[test]
 #[ignore = "needs root"]
 fn a_low_port_names_the_missing_capability() {
     run(async {
