@@ -161,6 +161,52 @@ fn copies_of_a_majority_stay_out_while_the_only_node_that_they_reach_is_down() {
     );
 }
 
+/// Starts copies of all nodes, which accept each other before they meet any original. The first
+/// node is down, so nobody rejects its copy.
+async fn start_copies_apart(scene: &Scene) -> Vec<Host> {
+    scene.kill(0).await;
+    sleep(Duration::from_secs(5)).await;
+    for copy in (0..FIRST).map(copy_of) {
+        (1..FIRST).for_each(|node| scene.world.network.sever(copy, id(node)));
+    }
+
+    let copies = scene.start_copies(&[0, 1, 2]).await;
+    (1..FIRST).for_each(|node| scene.world.network.heal(copy_of(0), id(node)));
+    copies
+}
+
+#[test]
+fn copy_that_has_just_started_cannot_reject_the_originals() {
+    play(
+        |_| {},
+        async |scene| {
+            let copies = start_copies_apart(&scene).await;
+            sleep(Duration::from_secs(1)).await;
+            scene.world.network.heal(copy_of(1), id(2));
+            scene.world.network.heal(copy_of(2), id(1));
+
+            sleep(Duration::from_secs(2)).await;
+            assert!((1..FIRST).all(|node| !says(&scene.client(node), REJECTED)));
+            assert!(copies[1..].iter().all(|copy| says(&client(copy), REJECTED)));
+        },
+    );
+}
+
+#[test]
+fn originals_that_a_copy_has_rejected_return_once_it_is_gone() {
+    play(
+        |_| {},
+        async |scene| {
+            let copies = start_copies_apart(&scene).await;
+            let are_rejected = || (1..FIRST).all(|node| says(&scene.client(node), REJECTED));
+            until("the originals are rejected", are_rejected).await;
+
+            drop(copies);
+            grant_keys(&scene.users, 1, "returned").await;
+        },
+    );
+}
+
 #[test]
 fn peer_of_0_8_gets_no_serial_number_from_a_copy_that_another_peer_rejects() {
     play(

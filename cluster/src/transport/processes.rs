@@ -41,6 +41,9 @@ const _: () = assert!(
 /// accepted process can restart meanwhile, and so can its peers.
 const VACANCY: Duration = Duration::from_secs(5);
 
+/// By this age, a copy has been rejected by any original that it reaches.
+const SETTLED: Duration = Duration::from_secs(5);
+
 /// A running process repeats its handshake several times within this period.
 const RECENT: Duration = Duration::from_secs(4);
 
@@ -104,6 +107,9 @@ struct State {
     others: Seat,
     /// The peers that reject this process.
     rejections: BTreeMap<NodeId, Rejection>,
+    /// Whether the first of them had started after this process, and so may be a copy itself. This
+    /// process then needs nobody's word to return once they have gone.
+    was_senior: bool,
     duplicates: BTreeMap<Duplicate, Instant>,
 }
 
@@ -118,6 +124,19 @@ struct Rejection {
     by: u64,
     at: Instant,
     reason: String,
+}
+
+impl Process {
+    /// Whether this process ignores a rejection by `peer`. Copies can accept each other, and then
+    /// reject the originals. Of two processes that reject each other, the older one stays.
+    fn prevails_over(self, peer: Self, is_mutual: bool) -> bool {
+        let is_premature = peer.uptime < SETTLED && self.is_senior_to(peer) && !self.is_rejected;
+        peer.is_rejected || is_premature || (is_mutual && self.uptime > peer.uptime)
+    }
+
+    fn is_senior_to(self, peer: Self) -> bool {
+        self.uptime >= peer.uptime + SETTLED
+    }
 }
 
 impl Meeting {
@@ -145,6 +164,7 @@ impl Processes {
             accepted: BTreeMap::new(),
             others: Seat::new(started),
             rejections: BTreeMap::new(),
+            was_senior: false,
             duplicates: BTreeMap::new(),
         };
         Self {
@@ -299,49 +319,48 @@ impl Processes {
         verdict: Result<Seat, Objection>,
         objection: Option<Objection>,
     ) -> Option<Seat> {
+        if meeting.own.is_some_and(|own| own.is_rejected) {
+            self.lift_rejections(meeting.theirs.filter(|_| objection == Some(Objection::NotYet)));
+        }
+
         let Some(objection) = objection else { return verdict.ok() };
         let (own, theirs) = meeting.own.zip(meeting.theirs)?;
-
-        // Copies can accept each other, and then reject the originals. Of two processes that reject
-        // each other, the older one stays.
-        let prevails =
-            matches!(verdict, Err(Objection::Duplicate(_))) && own.uptime > theirs.uptime;
-        match objection {
-            Objection::Duplicate(reason) if !theirs.is_rejected && !prevails => {
-                self.withdraw(
-                    meeting.peer,
-                    Rejection { by: theirs.id, at: Instant::now(), reason },
-                );
-            }
-            Objection::NotYet if own.is_rejected => self.lift_rejections(theirs),
-            _ => {}
+        let is_mutual = matches!(verdict, Err(Objection::Duplicate(_)));
+        if let Objection::Duplicate(reason) = objection
+            && !own.prevails_over(theirs, is_mutual)
+        {
+            let rejection = Rejection { by: theirs.id, at: Instant::now(), reason };
+            self.withdraw(meeting.peer, rejection, own.is_senior_to(theirs));
         }
         None
     }
 
-    fn withdraw(&self, peer: NodeId, rejection: Rejection) {
+    fn withdraw(&self, peer: NodeId, rejection: Rejection, is_senior: bool) {
         metrics::counter!(REFUSED, "by" => "peer").increment(1);
         let mut state = self.lock();
         if state.rejections.is_empty() {
             tracing::error!("{}", rejection.reason);
+            state.was_senior = is_senior;
             state.accepted.values().for_each(|accepted| accepted.seat.revoke());
             state.others.revoke();
         }
         state.rejections.insert(peer, rejection);
     }
 
-    /// Notes that `peer` would accept this process. It also speaks for peers that have gone, unless
-    /// it is rejected itself: otherwise copies would let each other in.
-    fn lift_rejections(&self, peer: Process) {
+    /// Lifts the rejection of a peer that is now `welcoming`. That peer also speaks for those that
+    /// have gone, unless it is rejected itself: otherwise copies would let each other in.
+    fn lift_rejections(&self, welcoming: Option<Process>) {
         let mut state = self.lock();
         let was_rejected = !state.rejections.is_empty();
+        let may_expire = state.was_senior || welcoming.is_some_and(|peer| !peer.is_rejected);
         state.rejections.retain(|_, rejection| {
-            rejection.by != peer.id && (peer.is_rejected || rejection.at.elapsed() < RECENT)
+            let has_expired = may_expire && rejection.at.elapsed() >= RECENT;
+            !has_expired && welcoming.is_none_or(|peer| peer.id != rejection.by)
         });
 
         if was_rejected && state.rejections.is_empty() {
             state.others = Seat::new(Instant::now());
-            tracing::info!("the other process with this node's ID is gone; rejoining the cluster");
+            tracing::info!("no peer rejects this process any more; rejoining the cluster");
         }
     }
 
