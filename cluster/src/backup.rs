@@ -18,7 +18,7 @@ mod directory;
 mod epoch;
 mod fill;
 mod manifest;
-mod objects;
+pub(crate) mod objects;
 mod origin;
 mod recover;
 mod restore;
@@ -35,8 +35,6 @@ pub use self::directory::Backup;
 pub use self::fill::Fill;
 #[cfg(feature = "testing")]
 pub(crate) use self::manifest::{Manifest, legacy};
-#[doc(hidden)]
-pub use self::objects::download_with_progress;
 #[cfg(feature = "testing")]
 pub(crate) use self::objects::{JournalObject, LegacyIndex};
 pub use self::objects::{ObjectStore, download, run_continuously, upload};

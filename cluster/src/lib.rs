@@ -65,6 +65,7 @@ pub use crate::compat::root::*;
 /// Access to records with the types of [`protocol::internal`]. Any release may change this module.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::backup::objects::download_with_progress;
     pub use crate::capacity::{DefaultQuotas, Pressure, StorageReport, StorageUse, TenantUse};
     pub use crate::client::capacity::{set_default_quotas, storage_reports};
     pub use crate::client::ephemeral::{ephemeral_storage, report_ephemeral_storage};

@@ -167,6 +167,11 @@ type DrainingNaming = {
   tenants?: Array<string>;
 };
 
+type DuplicateView = {
+  accepted: string;
+  rejected: string;
+};
+
 type EndedScopeView = {
   ended_at: string;
   ended_by: string;
@@ -275,7 +280,9 @@ type NodeStorageView = {
 type NodeView = {
   addr: string;
   connected: boolean;
+  duplicates?: DuplicateView[];
   ephemeral_storage?: string | null;
+  fault?: string | null;
   fit: boolean;
   id: number;
   leads: number;

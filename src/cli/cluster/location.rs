@@ -5,7 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cluster::backup::{self, Backup};
+use cluster::backup::Backup;
+use cluster::internal::download_with_progress;
 use tempfile::TempDir;
 
 use crate::cli::data_dir::has_node;
@@ -61,8 +62,7 @@ impl Target {
             (Arc::new(ObjectStorage::new(location, Retries::Many)), super::backups::runtime()?);
         let countdown = progress::Countdown::start("downloading");
         let report = |done, total| countdown.set(done, total);
-        let backup =
-            runtime.block_on(backup::download_with_progress(store, dir.path(), &report))?;
+        let backup = runtime.block_on(download_with_progress(store, dir.path(), &report))?;
         Ok(Opened { backup, _download: Some(dir) })
     }
 }

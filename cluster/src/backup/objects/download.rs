@@ -45,7 +45,6 @@ pub async fn download(store: Arc<dyn ObjectStore>, dir: &Path) -> Result<Backup,
 ///
 /// # Errors
 /// As [`download`].
-#[doc(hidden)]
 pub async fn download_with_progress(
     store: Arc<dyn ObjectStore>,
     dir: &Path,
