@@ -1,8 +1,8 @@
 """Compiles the C programs that the rig uses."""
 
 import hashlib
-import os
 import subprocess
+import threading
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -15,8 +15,8 @@ def compiled(source: str, *flags: str) -> Path:
     output = ROOT / ".oncegate/rig" / f"{path.stem}-{digest}"
 
     if not output.exists():
-        # Another run may be compiling the same file.
-        draft = output.with_suffix(f".{os.getpid()}")
+        # Another run or thread may be compiling the same file.
+        draft = output.with_suffix(f".{threading.get_native_id()}")
         draft.parent.mkdir(parents=True, exist_ok=True)
         subprocess.run(["cc", "-O2", "-Wall", "-Wextra", "-o", draft, path, *flags], check=True)
         draft.replace(output)

@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Self
 
@@ -45,12 +46,17 @@ class Testbed:
         site = self.site
         self.folder = Path(tempfile.mkdtemp("", f"{site.name}-", site.logs)).resolve()
         discarded = self.folder / "data" if site.logs else self.folder
-        self.cleanup.callback(shutil.rmtree, discarded, ignore_errors=True)
+
+        # On the event loop, these steps would stall the clients of every other testbed.
+        remove = partial(shutil.rmtree, discarded, ignore_errors=True)
+        self.cleanup.push_async_callback(asyncio.to_thread, remove)
 
         try:
-            self.network = site.network or Network(site.round_trips, site.host, self.regions)
+            self.network = site.network or await asyncio.to_thread(
+                Network, site.round_trips, site.host, self.regions
+            )
             if not site.network:
-                self.cleanup.callback(self.network.close)
+                self.cleanup.push_async_callback(asyncio.to_thread, self.network.close)
             await self.prepare()
         except BaseException:
             await self.__aexit__()
