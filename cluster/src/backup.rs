@@ -81,7 +81,7 @@ pub enum BackupError {
         why: String,
     },
     /// A request to a shard failed.
-    #[error("shard {shard}: {error}")]
+    #[error("{}: {error}", group_name(*.shard))]
     Shard {
         /// The shard.
         shard: ShardId,
@@ -138,6 +138,10 @@ impl From<RecordsError> for BackupError {
     fn from(error: RecordsError) -> Self {
         Self::Node(error.to_string())
     }
+}
+
+fn group_name(id: ShardId) -> String {
+    if id == ShardId::META { "metadata group".to_owned() } else { format!("shard {id}") }
 }
 
 /// Names the shard that an error is about.

@@ -64,3 +64,4 @@ systemctl --quiet enable oncegate
 $is_first || $oncegate cluster prepare --no-create --config $config ||
     fail "the files are installed, but the node was not started"
 systemctl start oncegate
+echo "the node has started; systemctl status oncegate shows whether it is ready"
