@@ -202,6 +202,8 @@ fn originals_that_a_copy_has_rejected_return_once_it_is_gone() {
             until("the originals are rejected", are_rejected).await;
 
             drop(copies);
+            let is_ready = |node| scene.client(node).readiness() == Readiness::Ready;
+            until("they serve", || (1..FIRST).all(is_ready)).await;
             grant_keys(&scene.users, 1, "returned").await;
         },
     );

@@ -280,7 +280,7 @@ type NodeStorageView = {
 type NodeView = {
   addr: string;
   connected: boolean;
-  duplicates?: DuplicateView[];
+  duplicates?: Array<DuplicateView>;
   ephemeral_storage?: string | null;
   fault?: string | null;
   fit: boolean;
