@@ -14,7 +14,7 @@ _TEMPORARY_FILE = re.compile(r"\(temporary\)|#sql")
 
 def without_temporary_file(text: str, error: Exception) -> str | None:
     """The statement to send instead. These errors undo a statement, but not its transaction."""
-    # SQLAlchemy wraps the driver's error.
+    # An ORM may wrap the driver's error.
     match (getattr(error, "orig", None) or error).args:
         case (int(code), str(message), *_) if code in _FILE_ERRORS and _VIEW in text:
             if _TEMPORARY_FILE.search(message):
