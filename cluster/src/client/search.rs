@@ -75,6 +75,11 @@ impl RecordClient<'_> {
         Ok(SearchPage { records, ..SearchPage::default() })
     }
 
+    /// The shard that would have the record `name`.
+    pub fn shard_of(self, name: &RecordName) -> ShardId {
+        self.0.shard_of(name)
+    }
+
     /// The first name in `shard` that sorts after the bytes `after`.
     pub async fn name_after(
         self,

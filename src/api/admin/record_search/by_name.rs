@@ -24,7 +24,7 @@ const STORED_SCOPES_MIN: usize = 3;
 const STORED_SCOPES_MAX: usize = 32;
 const LISTING_TIME: Duration = Duration::from_millis(300);
 
-/// Each name takes a command in the log.
+/// Each name takes a query to its leader.
 const POLICY_SCOPES_MAX: usize = 512;
 
 #[derive(Default)]
@@ -67,8 +67,30 @@ pub(super) async fn find(
         }
     }
     names.retain(|name| !name.is_too_long());
-    let records = backend.named(Vec::from_iter(names), deadline).await?.records;
+
+    // A read puts its name into the log, and the text may be a secret that is nobody's key.
+    let probes = names.into_iter().map(|name| if_stored(client, name, deadline));
+    let existing = try_join_all(probes).await?.into_iter().flatten().collect();
+    let records = backend.named(existing, deadline).await?.records;
     Ok(Named { records, is_complete })
+}
+
+/// Returns `name` if its shard's leader has such a record. Writes nothing.
+async fn if_stored(
+    client: RecordClient<'_>,
+    name: RecordName,
+    deadline: Instant,
+) -> Result<Option<RecordName>, SubmitError> {
+    // No text and no digest has so many of the highest byte, so no name lies between the two.
+    let mut just_before = name.as_bytes().to_vec();
+    if let Some(lower) = just_before.pop().and_then(|last| last.checked_sub(1)) {
+        just_before.push(lower);
+        just_before.extend([u8::MAX; 64]);
+    }
+
+    let shard = client.shard_of(&name);
+    let next = client.name_after(shard, Some(just_before.into()), deadline).await?;
+    Ok(next.filter(|next| *next == name))
 }
 
 /// Every operation that accepts `text` as its natural key reads it alike.
