@@ -240,7 +240,8 @@ fn process(args: &InitArgs, id: usize) -> String {
         format!("    {{ id = {id}, addr = \"{addr}\", region = {region}{zone} }},\n")
     };
     let peers: String = nodes.iter().zip(1..).map(peer).collect();
-    let (own, data_dir) = (&nodes[id - 1].addr, data_dir(args, id));
+    let own = &nodes[id - 1].addr;
+    let data_dir = data_dir(args, id);
     // Many hosts resolve their own name to a loopback address, which peers could not reach.
     let listen = match own.host_name() {
         Some(_) if !is_loopback(own) => format!("[::]:{}", own.socket_or_unspecified().port()),
