@@ -8,6 +8,7 @@
 //! Only distant and slow paths are watched. Within a healthy region, a command reads one flag.
 
 mod conditions;
+mod demand;
 mod path;
 mod shares;
 mod sizes;

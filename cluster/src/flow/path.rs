@@ -8,9 +8,10 @@ use protocol::internal::{Claim, Command, Outcome};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::conditions::{Conditions, Way};
+use super::demand::Demand;
 use super::shares::{Claimant, Shares};
 use super::sizes::Sizes;
-use super::window::{Interval, Window};
+use super::window::{Interval, Limit, Window};
 use crate::clock;
 use crate::links::Bottleneck;
 use crate::timings::RETRIED_WITHIN;
@@ -47,6 +48,7 @@ struct State {
     /// By the hash of their names.
     requests: BTreeMap<u64, Request>,
     promised: Promised,
+    demand: Demand,
     sizes: Sizes,
     /// How long requests have recently run.
     running: Option<Duration>,
@@ -129,9 +131,11 @@ impl Path {
         let since = clock::now();
         let claim_bytes = OVERHEAD_BYTES + bytes;
         let bytes = claim_bytes + state.sizes.expected(operation, claimant.caller);
+        if state.bottleneck().is_some() {
+            state.demand.note(name, claimant, bytes, since);
+        }
         if let Some(limit) = state.window.limit()
-            && !state.promised.admits(bytes, limit.bytes)
-            && !state.shares().admit(claimant, bytes, limit.bytes)
+            && !state.admits(claimant, bytes, limit)
         {
             state.window.note_reached(since);
             return Err(limit.cause);
@@ -164,8 +168,7 @@ impl Path {
 
     /// What delays commands on this path, if anything does.
     pub(crate) fn bottleneck(&self) -> Option<Bottleneck> {
-        let state = self.lock();
-        state.window.limit().map(|limit| limit.cause).or(state.conditions.bottleneck)
+        self.lock().bottleneck()
     }
 
     /// Why it has recently refused a key.
@@ -200,6 +203,7 @@ impl Path {
         let length = now.saturating_duration_since(*state.interval_began.get_or_insert(now));
         if length >= INTERVAL {
             state.recount(now);
+            state.demand.forget_old(now);
             let interval = state.end_interval(length, now);
             state.window.adapt(&interval, &conditions, now);
         }
@@ -235,6 +239,20 @@ impl Drop for Submission {
 }
 
 impl State {
+    fn bottleneck(&self) -> Option<Bottleneck> {
+        self.window.limit().map(|limit| limit.cause).or(self.conditions.bottleneck)
+    }
+
+    fn admits(&mut self, claimant: Claimant, bytes: usize, limit: Limit) -> bool {
+        if self.promised.admits(bytes, limit.bytes) {
+            return true;
+        }
+
+        let is_modest = self.demand.is_modest(claimant, bytes);
+        let window = if is_modest { limit.modest_bytes } else { limit.bytes };
+        self.shares().admit(claimant, bytes, window)
+    }
+
     fn shares(&mut self) -> &Shares {
         self.promised.shares.get_or_insert_with(|| {
             let mut shares = Shares::default();
@@ -303,6 +321,7 @@ impl State {
         Interval {
             length,
             delivered: std::mem::take(&mut self.delivered),
+            asked: self.demand.rate(now),
             fastest: self.fastest.take(),
             oldest,
             running: self.running.unwrap_or_default(),

@@ -56,6 +56,10 @@ pub(super) struct Shares {
 }
 
 impl Shares {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(super) fn add(&mut self, claimant: Claimant, bytes: usize) {
         self.update(claimant, |held| held + bytes);
     }
@@ -67,7 +71,10 @@ impl Shares {
     /// Whether `claimant` may add `bytes` to a full window of `limit` bytes.
     pub(super) fn admit(&self, claimant: Claimant, bytes: usize, limit: usize) -> bool {
         // A window begins far below what is promised, and the heavy holders must pay that back.
-        let limit = limit.max(self.bytes / 3 * 2);
+        self.levelled_is_below(claimant, bytes, limit.max(self.bytes / 3 * 2))
+    }
+
+    pub(super) fn levelled_is_below(&self, claimant: Claimant, bytes: usize, limit: usize) -> bool {
         self.levelled(&claimant.levels(), bytes, limit) < limit
     }
 

@@ -37,7 +37,7 @@ const LIGHT_HEADROOM: f64 = 3.0;
 const LIGHT_QUEUE_MAX: Duration = Duration::from_millis(1500);
 
 /// A flood builds a long queue before it is limited, and that queue holds up the deliveries of a
-/// light process too. While it drains, every process may use this share of the link.
+/// light process too. While it drains, such a process may use this share of the link.
 const ONSET_SHARE: f64 = 1.0 / 5.0;
 const ONSET: Duration = Duration::from_secs(7);
 
@@ -49,6 +49,8 @@ pub(super) struct Interval {
     pub(super) length: Duration,
     /// The bytes of the requests that it has completed.
     pub(super) delivered: usize,
+    /// The bytes per second of its recent keys, including the refused ones.
+    pub(super) asked: f64,
     /// The duration of its fastest command, and the age of its oldest undecided one.
     pub(super) fastest: Option<Duration>,
     pub(super) oldest: Option<Duration>,
@@ -87,11 +89,49 @@ pub(super) struct Window {
 #[derive(Clone, Copy)]
 pub(super) struct Limit {
     pub(super) bytes: usize,
+    /// The window for a holder that asks for little beside a flood. A flood at every gateway leaves
+    /// each a small window, and half of that is less than such a holder's due share of the link.
+    pub(super) modest_bytes: usize,
     pub(super) cause: Bottleneck,
     pub(super) reached_at: Option<Instant>,
     since: Instant,
     /// When the path last had some queue.
     busy_at: Instant,
+}
+
+/// In bytes per second.
+struct Rates {
+    delivered: f64,
+    asked: f64,
+    /// What the full link carries for all processes. It is zero if a disk is the bottleneck.
+    link: f64,
+}
+
+impl Limit {
+    /// `duration` is what a request should take.
+    fn resize(&mut self, rates: &Rates, duration: Duration, queue: Duration, now: Instant) {
+        let light_rate = LIGHT_SHARE * rates.link;
+        let is_queue_short = queue <= LIGHT_QUEUE_MAX;
+        let is_onset = now < self.since + ONSET;
+        let present = (duration + 2 * queue.min(ONSET_QUEUE_MAX)).as_secs_f64();
+
+        let mut rate = rates.delivered;
+        if is_queue_short {
+            rate = rate.max(light_rate.min(LIGHT_HEADROOM * rate));
+        }
+        let mut bytes = rate * duration.as_secs_f64();
+        if is_onset && rates.asked < light_rate {
+            bytes = bytes.max(ONSET_SHARE * rates.link * present);
+        }
+
+        // With a slow API, the queue is a small part of a request, and growth would take minutes.
+        let growth = now.saturating_duration_since(self.busy_at + CLEAR_FOR).as_secs_f64().exp2();
+        let fair = (bytes + (bytes * FAIRNESS_BYTES).sqrt()).max(FAIRNESS_BYTES);
+        self.bytes = (fair * growth) as usize;
+
+        let modest = if is_queue_short || is_onset { light_rate * present } else { 0.0 };
+        self.modest_bytes = self.bytes.max(modest as usize);
+    }
 }
 
 impl Window {
@@ -134,7 +174,14 @@ impl Window {
         let is_standing = self.queued_since.is_some_and(|since| now >= since + STANDING_FOR);
         if let Some(cause) = conditions.bottleneck.filter(|_| is_standing) {
             self.stalls.note_queue(now);
-            let first = Limit { bytes: 0, cause, reached_at: None, since: now, busy_at: now };
+            let first = Limit {
+                bytes: 0,
+                modest_bytes: 0,
+                cause,
+                reached_at: None,
+                since: now,
+                busy_at: now,
+            };
             self.limit.get_or_insert(first);
         }
         let Some(limit) = &mut self.limit else { return };
@@ -144,21 +191,12 @@ impl Window {
             limit.busy_at = now;
         }
 
-        // With a slow API, the queue is a small part of a request, and growth would take minutes.
-        let growth = now.saturating_duration_since(limit.busy_at + CLEAR_FOR).as_secs_f64().exp2();
-        let light_rate = match limit.cause {
-            Bottleneck::Link(_) if queue <= LIGHT_QUEUE_MAX => LIGHT_SHARE * conditions.link_rate,
-            _ => 0.0,
+        let link = match limit.cause {
+            Bottleneck::Link(_) => conditions.link_rate,
+            Bottleneck::Disk(_) => 0.0,
         };
-        let rate = light_rate.min(LIGHT_HEADROOM * self.rate).max(self.rate);
-        let mut bytes = rate * duration.as_secs_f64();
-        if matches!(limit.cause, Bottleneck::Link(_)) && now < limit.since + ONSET {
-            let present = duration + 2 * queue.min(ONSET_QUEUE_MAX);
-            bytes = bytes.max(ONSET_SHARE * conditions.link_rate * present.as_secs_f64());
-        }
-
-        let fair = (bytes + (bytes * FAIRNESS_BYTES).sqrt()).max(FAIRNESS_BYTES);
-        limit.bytes = (fair * growth) as usize;
+        let rates = Rates { delivered: self.rate, asked: interval.asked, link };
+        limit.resize(&rates, duration, queue, now);
 
         let used_at = limit.reached_at.map_or(limit.busy_at, |at| at.max(limit.busy_at));
         if now > used_at + UNUSED_FOR {

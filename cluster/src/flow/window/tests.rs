@@ -13,19 +13,26 @@ const LENGTH: Duration = Duration::from_millis(300);
 struct Timeline {
     window: Window,
     now: Instant,
+    asked: f64,
 }
 
 impl Timeline {
     fn new() -> Self {
-        Self { window: Window::default(), now: Instant::now() }
+        Self { window: Window::default(), now: Instant::now(), asked: 30_000.0 }
     }
 
     /// Lets an interval pass. Unless it has `delivered` something, `delay_ms` is a command's age.
     fn pass(&mut self, conditions: Conditions, delivered: usize, delay_ms: u64) {
         let oldest = Some(Duration::from_millis(delay_ms));
         let fastest = oldest.filter(|_| delivered > 0);
-        let interval =
-            Interval { length: LENGTH, delivered, fastest, oldest, running: Duration::ZERO };
+        let interval = Interval {
+            length: LENGTH,
+            delivered,
+            asked: self.asked,
+            fastest,
+            oldest,
+            running: Duration::ZERO,
+        };
 
         self.now += LENGTH;
         self.window.adapt(&interval, &conditions, self.now);
@@ -89,6 +96,22 @@ fn light_process_keeps_its_window_while_the_queue_of_a_flood_drains() {
     };
     assert!(limit_after(10) > NEEDED);
     assert!(limit_after(20) < NEEDED / 4, "a queue that stays is everyone's");
+}
+
+#[test]
+fn flooded_process_keeps_a_window_only_for_its_modest_holders() {
+    let flooded = Conditions { link_rate: 300_000.0, ..conditions(80, 0, LINK) };
+    let mut path = Timeline { asked: 230_000.0, ..Timeline::new() };
+    let mut limit_after = |intervals, delay_ms| {
+        (0..intervals).for_each(|_| path.pass(flooded, 20_000, delay_ms));
+        path.window.limit().unwrap()
+    };
+
+    for limit in [limit_after(10, 2000), limit_after(30, 1000)] {
+        assert!(limit.bytes < 120_000 && limit.modest_bytes > 240_000);
+    }
+    let limit = limit_after(1, 2000);
+    assert_eq!(limit.modest_bytes, limit.bytes, "a queue that stays is everyone's");
 }
 
 #[test]
