@@ -9,6 +9,9 @@
 //! seem to be queued. If the round trip does not fall, the bound ends. Otherwise the delay that
 //! remains is the new baseline. A buffer of a few packets shows little delay, so heavy loss behind
 //! some queue starts a trial too.
+//!
+//! A trial leaves the link idle for a moment. A steady bound avoids that with a *probe*, which adds
+//! some bytes instead. If they lengthen the round trip, the link is still full.
 
 use std::time::Duration;
 
@@ -31,8 +34,11 @@ const OVERFLOW_PACKETS: u32 = 3;
 const TRIAL_ROUND_TRIPS: u32 = 4;
 const TRIAL_MIN: Duration = Duration::from_millis(700);
 
-/// A smaller fall of the round trip is chance.
-const FALL_MIN: Duration = Duration::from_millis(10);
+/// A smaller change of the round trip is chance.
+const CHANGE_MIN: Duration = Duration::from_millis(10);
+
+/// The queueing delay that a probe adds to a full link.
+const PROBE_QUEUEING: Duration = Duration::from_millis(25);
 
 /// The time until a bound's second trial, and between its later ones.
 const RETRIAL_FIRST: Duration = Duration::from_secs(1);
@@ -74,6 +80,12 @@ enum State {
     },
     Trial(Trial),
     Bounded(Bound),
+    /// A round trip of `goal` or more would prove that the link is full.
+    Probe {
+        bound: Bound,
+        goal: Duration,
+        until: Instant,
+    },
 }
 
 #[derive(Clone, Copy)]
@@ -107,9 +119,8 @@ impl Flight {
     pub(super) fn bound(&self) -> Option<usize> {
         match self.state {
             State::Free | State::Full { .. } => None,
-            State::Trial(Trial { bytes, .. }) | State::Bounded(Bound { bytes, .. }) => {
-                Some(bytes as usize)
-            }
+            State::Trial(trial) => Some(trial.bytes as usize),
+            State::Bounded(bound) | State::Probe { bound, .. } => Some(bound.bytes as usize),
         }
     }
 
@@ -135,12 +146,24 @@ impl Flight {
                 self.begin_trial(rate, info, info.round_trip, now)
             }
             State::Bounded(bound) => match bounded {
-                Some(round_trip) if bound.needs_trial(round_trip, now) => {
-                    self.begin_trial(bound.bytes / round_trip.as_secs_f64(), info, round_trip, now)
+                Some(round_trip) if bound.needs_trial(round_trip, info, now) => {
+                    self.begin_trial(bound.rate(round_trip), info, round_trip, now)
                 }
+                Some(round_trip) if now >= bound.retrial_at => bound.probed(round_trip, now),
                 Some(round_trip) => State::Bounded(bound.steered(round_trip, now)),
                 None if now >= bound.useful_at + USELESS_FOR => State::Free,
                 None => self.state,
+            },
+            State::Probe { bound, goal, until } => match bounded {
+                Some(round_trip) if round_trip >= goal => {
+                    let bound = Bound { retrial_at: now + RETRIAL, ..bound };
+                    State::Bounded(bound.steered(round_trip, now))
+                }
+                Some(round_trip) if now >= until => {
+                    self.begin_trial(bound.rate(round_trip), info, round_trip, now)
+                }
+                Some(_) => self.state,
+                None => State::Bounded(bound),
             },
             unchanged => unchanged,
         };
@@ -148,7 +171,7 @@ impl Flight {
 
     fn begin_trial(&self, rate: f64, info: &TcpInfo, round_trip: Duration, now: Instant) -> State {
         let baseline = match self.state {
-            State::Bounded(bound) => Some(bound.baseline),
+            State::Bounded(bound) | State::Probe { bound, .. } => Some(bound.baseline),
             _ => None,
         };
 
@@ -159,7 +182,7 @@ impl Flight {
         State::Trial(Trial {
             bytes: (rate * drained.as_secs_f64()).max(BYTES_MIN / 2.0),
             rate,
-            goal: round_trip.saturating_sub((queue / 2).clamp(FALL_MIN, QUEUEING_MAX)),
+            goal: round_trip.saturating_sub((queue / 2).clamp(CHANGE_MIN, QUEUEING_MAX)),
             lowest: Duration::MAX,
             until: now + (TRIAL_ROUND_TRIPS * round_trip).max(TRIAL_MIN),
             baseline,
@@ -226,9 +249,24 @@ impl Flight {
 }
 
 impl Bound {
-    fn needs_trial(&self, round_trip: Duration, now: Instant) -> bool {
-        let rate = self.bytes / round_trip.as_secs_f64();
-        now >= self.retrial_at || rate < RETRIAL_RATE_SHARE * self.proven_rate
+    fn rate(&self, round_trip: Duration) -> f64 {
+        self.bytes / round_trip.as_secs_f64()
+    }
+
+    fn needs_trial(&self, round_trip: Duration, info: &TcpInfo, now: Instant) -> bool {
+        // Only a trial can lower a baseline, and a long queue has no room for a probe.
+        let may_probe = round_trip <= info.shortest_round_trip + QUEUEING_TARGET + QUEUEING_MAX;
+        let has_slowed = self.rate(round_trip) < RETRIAL_RATE_SHARE * self.proven_rate;
+        has_slowed || (now >= self.retrial_at && !may_probe)
+    }
+
+    fn probed(self, round_trip: Duration, now: Instant) -> State {
+        let bytes = self.bytes + self.rate(round_trip) * PROBE_QUEUEING.as_secs_f64();
+        State::Probe {
+            bound: Self { bytes, useful_at: now, ..self },
+            goal: round_trip + CHANGE_MIN,
+            until: now + TRIAL_MIN,
+        }
     }
 
     /// Moves towards [`QUEUEING_TARGET`].

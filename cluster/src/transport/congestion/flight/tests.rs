@@ -55,6 +55,19 @@ fn full_link_keeps_its_rate_and_loses_its_queue_also_on_a_longer_route() {
 }
 
 #[test]
+fn steady_bound_keeps_a_link_full_and_ends_on_a_wider_route_of_the_same_round_trip() {
+    // Full packets and delayed acknowledgements take longer than the kernel's shortest round trip.
+    let mut sender = Sender::new();
+    sender.send(60, 100.0, 200_000.0);
+    let (_, rate) = sender.send(100, 100.0, 200_000.0);
+    assert!(rate > 199_000.0, "{rate}");
+
+    sender.send(28, 140.0, 1e9);
+    let (_, rate) = sender.send(20, 140.0, 1e9);
+    assert!(rate > 600_000.0, "{rate}");
+}
+
+#[test]
 fn after_any_history_a_wide_link_is_not_throttled_from_eight_seconds_on() {
     for seed in 0..2000 {
         let mut random = StdRng::seed_from_u64(seed);
