@@ -393,6 +393,9 @@ impl From<SubmitError> for Problem {
                 Self::new(Code::QuotaExceeded, detail).retry_after(QUOTA_RETRY)
             }
             SubmitError::NameTooLong => Self::invalid(detail),
+            SubmitError::ClockNotTrusted => Self::unavailable(format!(
+                "{detail}; a clock is wrong, or no majority of the nodes can be reached to confirm it"
+            )),
             _ => Self::unavailable(detail),
         }
     }
