@@ -6,6 +6,7 @@
 
 use std::net::IpAddr;
 
+use bytes::Bytes;
 use http::header::{
     ACCEPT_ENCODING, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, FORWARDED,
     HOST, TRANSFER_ENCODING, VIA,
@@ -66,6 +67,9 @@ static NOT_FOR_CLIENTS: [HeaderName; 6] = [REPLAYED, OUTCOME, STATUS, EXPIRES, S
 /// The gateway's `Via` entry.
 const VIA_US: &str = "1.1 oncegate";
 
+/// How many headers the gateway usually adds to those of a client.
+const ADDED_HEADERS: usize = 8;
+
 /// The sender of a request and the forwarding settings that apply to it.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller<'a> {
@@ -117,9 +121,7 @@ pub(crate) struct Attempt {
 
 /// Builds the upstream headers for a protected or passthrough request.
 pub(crate) fn request_headers(client: &HeaderMap, caller: &Caller<'_>) -> HeaderMap {
-    let mut headers = client.clone();
-    // Room for the headers added below.
-    headers.reserve(8);
+    let mut headers = copy_with_room(client);
     drop_connection_fields(&mut headers);
     remove_all(&mut headers, |name| NOT_FROM_CLIENTS.contains(name));
     // A handler may read its journal before the policy says so, but accepts none without `since`.
@@ -145,6 +147,15 @@ pub(crate) fn request_headers(client: &HeaderMap, caller: &Caller<'_>) -> Header
     headers
 }
 
+/// Copies `headers` into a map that has room for the gateway's. A clone would have to grow.
+fn copy_with_room(headers: &HeaderMap) -> HeaderMap {
+    let mut copy = HeaderMap::with_capacity(headers.keys_len() + ADDED_HEADERS);
+    for (name, value) in headers {
+        copy.append(name, value.clone());
+    }
+    copy
+}
+
 /// Adds the headers specific to a protected request with a body of `body_bytes` bytes.
 pub(crate) fn protect(headers: &mut HeaderMap, protected: &ProtectionHeaders, body_bytes: usize) {
     let attempt = protected.attempt;
@@ -160,7 +171,11 @@ pub(crate) fn protect(headers: &mut HeaderMap, protected: &ProtectionHeaders, bo
         }
     }
     headers.insert(FENCE, HeaderValue::from(attempt.fence.as_number()));
-    headers.insert(ATTEMPT, HeaderValue::from(attempt.attempt_no));
+    let number = match attempt.attempt_no {
+        1 => HeaderValue::from_static("1"),
+        later => HeaderValue::from(later),
+    };
+    headers.insert(ATTEMPT, number);
     // A compressed response could be replayed only to clients that accept its encoding.
     headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
     headers.insert(CONTENT_LENGTH, HeaderValue::from(body_bytes));
@@ -290,17 +305,20 @@ fn drop_twins<'a>(headers: &mut HeaderMap, more: impl Iterator<Item = &'a Header
 fn add_forwarding_headers(headers: &mut HeaderMap, caller: &Caller<'_>) {
     let scheme = if caller.secure { "https" } else { "http" };
     let address = caller.address.to_string();
-    append(headers, FORWARDED_FOR, &address);
     let host = headers.get(HOST).cloned();
     let (open, close) = if caller.address.is_ipv6() { ("\"[", "]\"") } else { ("", "") };
-    let mut forwarded = String::with_capacity(128);
-    forwarded.extend(["for=", open, &address, close, ";proto=", scheme]);
     let quotable = |host: &&str| !host.contains(['"', '\\']);
-    if let Some(host) = host.as_ref().and_then(|host| host.to_str().ok()).filter(quotable) {
-        forwarded.extend([";host=\"", host, "\""]);
-    }
-    append(headers, FORWARDED, &forwarded);
-    append(headers, VIA, VIA_US);
+    let forwarded = match host.as_ref().and_then(|host| host.to_str().ok()).filter(quotable) {
+        Some(host) => {
+            ["for=", open, &address, close, ";proto=", scheme, ";host=\"", host, "\""].concat()
+        }
+        None => ["for=", open, &address, close, ";proto=", scheme].concat(),
+    };
+
+    append(headers, FORWARDED_FOR, address.into());
+    append(headers, FORWARDED, forwarded.into());
+    append(headers, VIA, VIA_US.into());
+
     // Values from an earlier proxy are closer to what the client used.
     if let Some(host) = host {
         headers.entry(FORWARDED_HOST).or_insert(host);
@@ -309,14 +327,20 @@ fn add_forwarding_headers(headers: &mut HeaderMap, caller: &Caller<'_>) {
 }
 
 /// Appends to a list header and joins it into one line, since some servers read only the first.
-pub(super) fn append(headers: &mut HeaderMap, name: HeaderName, element: &str) {
-    let mut list = Vec::with_capacity(element.len());
+pub(super) fn append(headers: &mut HeaderMap, name: HeaderName, element: Bytes) {
+    let mut earlier = Vec::new();
     for line in headers.get_all(&name) {
-        list.extend_from_slice(line.as_bytes());
-        list.extend_from_slice(b", ");
+        earlier.extend_from_slice(line.as_bytes());
+        earlier.extend_from_slice(b", ");
     }
-    list.extend_from_slice(element.as_bytes());
-    if let Ok(value) = HeaderValue::from_maybe_shared(bytes::Bytes::from(list)) {
+
+    let list = if earlier.is_empty() {
+        element
+    } else {
+        earlier.extend_from_slice(&element);
+        earlier.into()
+    };
+    if let Ok(value) = HeaderValue::from_maybe_shared(list) {
         headers.insert(name, value);
     }
 }

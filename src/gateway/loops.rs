@@ -3,6 +3,7 @@
 //! The mark covers the request's method, host, target, key and length. An API may therefore send
 //! another request through the gateway, even if it copies the headers that it has received.
 
+use std::fmt::Write;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
@@ -22,7 +23,7 @@ const MARKS_MAX: usize = 16;
 
 /// Marks the `upstream` headers of a request as forwarded by this process.
 pub(super) fn mark(upstream: &mut HeaderMap, request: &Parts) {
-    append(upstream, CDN_LOOP, &mark_of(request));
+    append(upstream, CDN_LOOP, mark_of(request).into());
 }
 
 /// Rejects a request that this process has already forwarded.
@@ -43,7 +44,10 @@ fn mark_of(request: &Parts) -> String {
     static PROCESS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     let headers = [HOST, KEY, CONTENT_LENGTH].map(|name| request.headers.get(name));
     let id = PROCESS.hash_one((&request.method, request.uri.path(), request.uri.query(), headers));
-    format!("{MARK_PREFIX}{id:016x}")
+
+    let mut mark = String::with_capacity(MARK_PREFIX.len() + 16);
+    write!(mark, "{MARK_PREFIX}{id:016x}").expect("a string accepts every write");
+    mark
 }
 
 #[cfg(test)]

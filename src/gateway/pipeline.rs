@@ -158,7 +158,7 @@ impl Gateway {
                 Decision::Pass(pass) => {
                     let route =
                         Context { matched, client, message: facts.message(), is_former: false };
-                    let mut response = self.unprotected(head, body, route, pass).await;
+                    let mut response = Box::pin(self.unprotected(head, body, route, pass)).await;
                     self.open_requests().end_unless_stream(open, &mut response);
                     return Handled::Respond(response);
                 }

@@ -78,14 +78,14 @@ impl Gateway {
                 };
             }
             if !elements(headers, &VARY).any(|name| name.eq_ignore_ascii_case(b"origin")) {
-                append(headers, VARY, "Origin");
+                append(headers, VARY, "Origin".into());
             }
         }
         let is_marked =
             is_generated || headers.contains_key(EXPIRES) || headers.contains_key(STATUS);
         if is_marked && allows(headers, &origin) {
             let names = MARKERS.map(|name| name.to_string()).join(", ");
-            append(headers, ACCESS_CONTROL_EXPOSE_HEADERS, &names);
+            append(headers, ACCESS_CONTROL_EXPOSE_HEADERS, names.into());
         }
     }
 }
