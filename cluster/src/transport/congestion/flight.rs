@@ -159,10 +159,8 @@ impl Flight {
                     let bound = Bound { retrial_at: now + RETRIAL, ..bound };
                     State::Bounded(bound.steered(round_trip, now))
                 }
-                Some(round_trip) if now >= until => {
-                    self.begin_trial(bound.rate(round_trip), info, round_trip, now)
-                }
-                Some(_) => self.state,
+                _ if now < until => self.state,
+                Some(round_trip) => self.begin_trial(bound.rate(round_trip), info, round_trip, now),
                 None => State::Bounded(bound),
             },
             unchanged => unchanged,
@@ -184,7 +182,7 @@ impl Flight {
             rate,
             goal: round_trip.saturating_sub((queue / 2).clamp(CHANGE_MIN, QUEUEING_MAX)),
             lowest: Duration::MAX,
-            until: now + (TRIAL_ROUND_TRIPS * round_trip).max(TRIAL_MIN),
+            until: now + trial_length(round_trip),
             baseline,
         })
     }
@@ -265,7 +263,7 @@ impl Bound {
         State::Probe {
             bound: Self { bytes, useful_at: now, ..self },
             goal: round_trip + CHANGE_MIN,
-            until: now + TRIAL_MIN,
+            until: now + trial_length(round_trip),
         }
     }
 
@@ -278,6 +276,10 @@ impl Bound {
         let bytes = (self.bytes * factor.clamp(0.8, 1.5) + BYTES_STEP).max(BYTES_MIN);
         Self { bytes, baseline, useful_at: now, ..self }
     }
+}
+
+fn trial_length(round_trip: Duration) -> Duration {
+    (TRIAL_ROUND_TRIPS * round_trip).max(TRIAL_MIN)
 }
 
 #[cfg(test)]
