@@ -64,8 +64,6 @@ fi
 source "$here/servers/process.sh"
 # shellcheck source=bench/servers/peers.sh
 source "$here/servers/peers.sh"
-# shellcheck source=bench/servers/oncegate.sh
-source "$here/servers/oncegate.sh"
 
 suite_servers() { # SUITE
     [[ -z $servers ]] || { echo "${servers//,/ }" && return; }
@@ -103,6 +101,26 @@ build() { # DIRECTORY BINARY: prints the executable's path
         jq -r '.executable // empty'
 }
 
+on_rig() { PYTHONPATH=$here python3 -B "$here/servers/oncegate.py" "$@"; }
+
+binary_of() { # SERVER
+    if [[ $1 == baseline* ]]; then echo "$baseline"; else echo "${ONCEGATE_BIN:-}"; fi
+}
+
+check_oncegate() { # SERVER
+    local binary
+    binary=$(binary_of "$1")
+    [[ $1 != baseline* || -n $binary ]] || fail "server '$1' needs --baseline FILE"
+    on_rig --servers "$1" ${binary:+"--binary=$binary"} || exit
+    [[ $1 != *+gateway* ]] || check_peer upstream
+
+    if [[ -z $binary ]]; then
+        echo "oncegate: commit $(git -C "$root" describe --always --dirty)"
+    else
+        echo "${1%%+*}: binary with SHA-256 $(sha256sum <"$binary" | cut -c -12)"
+    fi
+}
+
 # Fails if a server is unknown or not installed, and prints its version otherwise.
 check_server() {
     case $1 in
@@ -111,23 +129,26 @@ check_server() {
     esac
 }
 
-measure() { # SUITE SERVER
-    local profiles=''
-    [[ $1 != counters ]] || profiles=$(realpath "$out")/profiles/$2
-    [[ -z $profiles || $2 =~ ^(oncegate|baseline) ]] || fail "the counters suite cannot measure $2"
-    begin_server
-    case $2 in
-    oncegate* | baseline*) start_oncegate "$2" "$profiles" ;;
-    *) "start_${2//-/_}" ;;
-    esac
-    local realistic=()
-    [[ $1 != responses ]] || realistic=("--responses=$out/responses.jsonl" ${records:+"--records=$records"})
-    local IFS=,
-    "${pin_load[@]}" "$peerbench" --suite "$1" --server "$2" --cases "${cases:-$(default_cases "$1" "$2")}" \
-        --driver "$driver" --endpoints "${endpoints[*]}" --pids "${node_pids[*]}" "${metrics[@]/#/--metrics=}" \
-        --seconds "$seconds" --warm-up "$warm_up" --batch-size "$batch_size" --replay-keys "$replay_keys" \
-        "${realistic[@]}" ${profiles:+"--profiles=$profiles"} >>"$out/results.jsonl"
-    stop_server
+measure() { # SUITE SERVER: prints a result for each case
+    local profiles='' load=("$peerbench" --suite "$1" --server "$2" --cases "${cases:-$(default_cases "$1" "$2")}"
+        --seconds "$seconds" --warm-up "$warm_up" --batch-size "$batch_size" --replay-keys "$replay_keys")
+    [[ $1 != responses ]] || load+=("--responses=$out/responses.jsonl")
+    [[ $1 != counters ]] || profiles=$out/profiles/$2
+
+    if [[ $2 =~ ^(oncegate|baseline) ]]; then
+        on_rig --servers "$2" --binary "$(binary_of "$2")" ${profiles:+"--profiles=$profiles"} -- "${load[@]}"
+    else
+        [[ -z $profiles ]] || fail "the counters suite cannot measure $2"
+        begin_server
+        "start_${2//-/_}"
+        local IFS=,
+        "${load[@]}" --driver "$driver" --endpoints "${endpoints[*]}" --pids "${node_pids[*]}" \
+            ${records:+"--records=$records"}
+        stop_server
+    fi
+
+    # Flush the deletion of the server's files now, or it would delay the next server's fsyncs.
+    sync -f "${TMPDIR:-/tmp}"
 }
 
 for tool in curl jq python3; do require "$tool" "$tool"; done
@@ -158,7 +179,7 @@ for ((run = 0; run < runs; run++)); do
         for turn in "${!order[@]}"; do
             server=${order[(turn + run) % ${#order[@]}]}
             echo "[$SECONDS s] run $((run + 1))/$runs, $suite: $server" >&2
-            measure "$suite" "$server"
+            measure "$suite" "$server" >>"$out/results.jsonl"
         done
     done
 done

@@ -48,7 +48,7 @@ def performance(suite: Results) -> str:
     first = next(iter(suite))
     # Other products show oncegate's multiple. Variants are shown relative to the first one.
     variants = first.suite not in ("peers", "responses", "disk", "proxy")
-    has_sizes = any(runs.values("disk_bytes_per_op") for runs in suite.values())
+    has_sizes = first.suite == "responses"
     rows = []
     for case, runs in by_workload(suite):
         row = labels(case, runs)

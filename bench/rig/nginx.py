@@ -12,7 +12,7 @@ async def start(testbed: Testbed, port: int, http: str, server: str) -> Process:
     name = f"nginx-{port}"
     (testbed.folder / f"{name}.conf").write_text(f"""
         daemon off; pid {name}.pid; error_log stderr;
-        events {{ worker_connections 1024; }}
+        events {{ worker_connections 4096; }}
         http {{
             access_log off;
             {" ".join(f"{kind}_temp_path buffers;" for kind in BUFFERS)}

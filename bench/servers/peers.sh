@@ -123,7 +123,7 @@ http {
   server { listen $2 reuseport; location / { $4 } }
 }
 END
-    launch "$1" TERM "${pin_load[@]}" nginx -e stderr -p "$work" -c "$work/$1.conf"
+    launch "$1" TERM nginx -e stderr -p "$work" -c "$work/$1.conf"
     wait_until "$1" curl -fsS --noproxy '*' --max-time 5 "http://$2/"
 }
 

@@ -1,7 +1,7 @@
 # Starts and stops server processes. Sourced by run.sh.
 #
 # A start_NAME function runs between begin_server and stop_server. It keeps its files in $work and
-# sets driver, endpoints, node_pids and optionally metrics, pin_load and records (one node's directory).
+# sets driver, endpoints, node_pids and optionally records (one node's directory).
 # Node N listens on $port + N for clients and on $port + 10 + N for its peers.
 
 work='' started=()
@@ -17,11 +17,12 @@ begin_server() {
     [[ -z $(ss -Hltn "sport >= :$port and sport <= :$((port + 21))") ]] ||
         fail "a port from $port to $((port + 21)) is in use; choose another range with --port"
     work=$(mktemp -d -t peerbench-XXXXXX)
-    driver='' records='' endpoints=() node_pids=() metrics=() pin_load=()
+    driver='' records='' endpoints=() node_pids=()
 }
 
+# Linux shares the processors between sessions first, so each process gets its own, as on the rig.
 launch() { # NAME STOP_SIGNAL COMMAND...
-    "${@:3}" >"$work/$1.log" 2>&1 </dev/null &
+    setsid "${@:3}" >"$work/$1.log" 2>&1 </dev/null &
     started+=("$2:$!")
 }
 
@@ -49,8 +50,6 @@ stop_server() {
         for process in "${started[@]}"; do wait "${process#*:}" || true; done
     } 2>/dev/null
     rm -rf "$work"
-    # Flush the deletion now, or it would delay the next server's fsyncs.
-    sync -f "${TMPDIR:-/tmp}"
     work='' started=()
 }
 
@@ -61,4 +60,4 @@ on_exit() {
     stop_server
 }
 trap on_exit EXIT
-trap 'exit 130' INT TERM
+trap 'exit 130' HUP INT TERM
