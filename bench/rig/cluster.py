@@ -129,7 +129,7 @@ class Cluster(Store):
         await self.start(node)
 
         place = f"--addr={self.address(node, PEER_PORT)}", f"--region={self._stated_region(node)}"
-        await self.cli(1, "cluster", "add-node", f"--id={node}", *place, "--wait=10m")
+        await self.cli(1, "cluster", "add-node", f"--id={node}", *place, "--wait=1h")
         await self.wait_ready(node)
 
     async def start(self, process: int, output: int | None = None) -> None:

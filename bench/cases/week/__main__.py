@@ -15,8 +15,10 @@ from collections.abc import Awaitable
 from typing import NamedTuple
 
 from rig import command, table
+from rig.cgroup import MIB
 from rig.clients import Clients, Load, percentile
 from rig.closed_loop import lasting, times
+from rig.process import cpu_seconds
 from rig.store import Order, Site
 
 from .shop import EXPIRING_PATH, LASTING_PATHS, Shop
@@ -30,6 +32,9 @@ RESTORE_TO_REBUILD_MAX = 1.5
 
 class Result(NamedTuple):
     keys: int
+    fill: float
+    fill_cpu: float
+    memory: int
     lookup: float
     rebuild: float
     restore: float
@@ -41,16 +46,18 @@ class Result(NamedTuple):
         is_restore_fast = self.restore <= RESTORE_TO_REBUILD_MAX * self.rebuild
         return is_restore_fast and self.lookup < LOOKUP_SECONDS_MAX
 
-    def cells(self) -> list[str]:
-        return [
-            f"{self.keys:,}",
-            f"{self.lookup:.2f} s",
-            f"{self.rebuild:.1f} s",
-            f"{self.restore:.1f} s",
-            f"{1000 * self.quiet_p99:.0f} ms",
-            f"{1000 * self.expiring_p99:.0f} ms",
-            f"{self.expired:,}",
-        ]
+    def cells(self) -> dict[str, str]:
+        return {
+            "Requests a second": f"{self.keys / self.fill:,.0f}",
+            "CPU per request, all nodes": f"{1e6 * self.fill_cpu / self.keys:,.0f} µs",
+            "Memory of a node": f"{self.memory // MIB} MiB",
+            f"The slowest of {SAMPLES} `records show`": f"{self.lookup:.2f} s",
+            "Rebuild of a node": f"{self.rebuild:.0f} s",
+            "Restore of the cluster": f"{self.restore:.0f} s",
+            "p99 of payments": f"{1000 * self.quiet_p99:.0f} ms",
+            "p99 while keys expire": f"{1000 * self.expiring_p99:.0f} ms",
+            "Keys that expired": f"{self.expired:,}",
+        }
 
 
 async def timed(work: Awaitable[object]) -> float:
@@ -88,10 +95,14 @@ async def measure(options: Namespace, keys: int) -> Result:
         paths = LASTING_PATHS * (SAMPLES // len(LASTING_PATHS))
         samples = [Order(str(uuid.uuid4()), 0, 0, path=path) for path in paths]
         first_responses = await responses_to(shop, samples)
-        seconds = await timed(shop.fill(LASTING_PATHS, times(keys)))
-        print(f"stored {keys:,} keys in {seconds:.0f} s", file=sys.stderr)
-
+        nodes = list(shop.running.values())
+        cpu_before = cpu_seconds(nodes)
+        fill = await timed(shop.fill(LASTING_PATHS, times(keys)))
+        memory = max(node.anonymous_bytes() for node in nodes)
         await shop.wait_backed_up()
+        fill_cpu = cpu_seconds(nodes) - cpu_before
+        print(f"stored {keys:,} keys in {fill:.0f} s", file=sys.stderr)
+
         quiet_p99 = await p99_of_payments(shop, options.seconds)
         lookups = [await timed(shop.cli(1, "records", "show", order.key)) for order in samples]
 
@@ -103,6 +114,7 @@ async def measure(options: Namespace, keys: int) -> Result:
 
         await shop.lose(3)
         rebuild = await timed(replace_third_node(shop))
+        print(f"rebuilt a node in {rebuild:.0f} s", file=sys.stderr)
 
         await shop.wait_backed_up()
         await shop.start_anew()
@@ -112,16 +124,28 @@ async def measure(options: Namespace, keys: int) -> Result:
         if restored < keys or await responses_to(shop, samples) != first_responses:
             raise RuntimeError(f"the restore of {restored:,} records has lost keys")
 
-    return Result(keys, max(lookups), rebuild, restore, quiet_p99, expiring_p99, expired)
+    return Result(
+        keys,
+        fill,
+        fill_cpu,
+        memory,
+        max(lookups),
+        rebuild,
+        restore,
+        quiet_p99,
+        expiring_p99,
+        expired,
+    )
 
 
 async def main(options: Namespace) -> bool:
-    tasks = "Slowest lookup", "Rebuild", "Restore"
-    table.heading("Keys", *tasks, "p99 of payments", "While keys expire", "Expiring keys")
-    for keys in (max(1, options.keys // 10), options.keys):
-        result = await measure(options, keys)
-        table.row(*result.cells())
-    return bool(options.no_targets) or result.meets_targets()
+    small = await measure(options, max(1, options.keys // 10))
+    large = await measure(options, options.keys)
+
+    table.heading("Measurement", f"{small.keys:,} keys", f"{large.keys:,} keys")
+    for title, cell in small.cells().items():
+        table.row(title, cell, large.cells()[title])
+    return bool(options.no_targets) or large.meets_targets()
 
 
 if __name__ == "__main__":
