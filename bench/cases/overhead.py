@@ -47,8 +47,8 @@ async def compare(options: Namespace) -> bool:
 
     first = "default" if "default" in runs else options.variants[0]
     first_claims, first_requests, _ = zip(*runs[first], strict=True)
-    ratio = f"÷ {first}"
-    table.heading("Variant", "Claims a second", ratio, "Requests a second", ratio, "Backup lag")
+    rates = "Claims a second", f"Claims ÷ {first}", "Requests a second", f"Requests ÷ {first}"
+    table.heading("Variant", *rates, "Backup lag")
     for variant, own in runs.items():
         claims, requests, lags = zip(*own, strict=True)
         table.row(

@@ -4,7 +4,7 @@ from argparse import Namespace
 from dataclasses import replace
 from functools import partial
 
-from rig import command
+from rig import command, table
 from rig.clients import Clients
 from rig.cluster import Cluster
 from rig.counts import count
@@ -12,7 +12,7 @@ from rig.network import NO_DISTANCE, REGIONS, ROUND_TRIPS, Host
 from rig.store import Site
 from rig.watch import watching
 
-from .report import details, summary
+from .report import COLUMNS, cells, details, summary
 from .rows import ROWS, Row
 from .trial import Trial
 
@@ -24,8 +24,8 @@ def describe(name: str, row: Row) -> str:
     return f"{name}: {row.title} ({load}, host {row.host})"
 
 
-async def measure(options: Namespace, name: str, row: Row) -> tuple[list[str], str]:
-    """Return the lines of a row's report, and its verdict."""
+async def measure(options: Namespace, name: str, row: Row) -> tuple[list[str], list[str]]:
+    """Return the lines of a row's report, and its cells, of which the last is its verdict."""
     is_near = row.setup.is_one_region
     site = Site(name, options.logs, NO_DISTANCE if is_near else ROUND_TRIPS, row.host)
 
@@ -45,28 +45,37 @@ async def measure(options: Namespace, name: str, row: Row) -> tuple[list[str], s
             lines.append(f"Logs: {cluster.folder}")
 
     verdict = f"Missed: {'; '.join(trial.misses)}" if trial.misses else "Met"
-    return lines, f"Invalid, because {invalid}. {verdict}" if invalid else verdict
+    if invalid:
+        verdict = f"Invalid, because {invalid}. {verdict}"
+    return lines, [*cells(trial), verdict]
 
 
-async def print_row(options: Namespace, name: str) -> bool:
+async def print_row(options: Namespace, name: str) -> list[str]:
+    """Print a row's report, and return its cells."""
     row = ROWS[name]
     size = int(options.response_bytes or row.load.response_bytes)
     load = replace(row.load, rate=options.rate or row.load.rate, response_bytes=size)
     row = replace(row, load=load, host=options.host or row.host)
 
     try:
-        lines, verdict = await measure(options, name, row)
+        lines, results = await measure(options, name, row)
     except (TimeoutError, RuntimeError) as error:
         lines = []
-        verdict = f"Unfinished: {error}"
+        results = [*"-" * len(COLUMNS), f"Unfinished: {' '.join(str(error).split())}"]
 
-    print(describe(name, row), *lines, verdict, sep="\n  ", end="\n\n", flush=True)
-    return verdict == "Met"
+    print(describe(name, row), *lines, results[-1], sep="\n  ", end="\n\n", flush=True)
+    title = f"{row.title}, without BBR" if row.host is Host.CUBIC else row.title
+    return [title, f"{load.rate:.3g} of {size:,} bytes", *results]
 
 
 async def print_rows(options: Namespace) -> bool:
     rows = (partial(print_row, options, name) for name in options.rows or ROWS)
-    return all([is_met async for is_met in command.in_order(options.jobs, rows)])
+    results = [row async for row in command.in_order(options.jobs, rows)]
+
+    table.heading("Fault", "Responses a second in each region", *COLUMNS, "Target")
+    for row in results:
+        table.row(*row)
+    return all(verdict == "Met" for *_, verdict in results)
 
 
 def parse_options() -> Namespace:

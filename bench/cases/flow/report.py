@@ -12,6 +12,17 @@ from rig.watch import leader_changes
 
 from .trial import Trial
 
+COLUMNS = "Served", "p99", "Remarks"
+
+
+def cells(trial: Trial) -> list[str]:
+    served = [payment for payment in trial.during() if payment.succeeded]
+    return [
+        f"{len(served):,} of {len(trial.during()):,}",
+        f"{percentile(served, 99):.2f} s" if served else "-",
+        ". ".join(trial.remarks),
+    ]
+
 
 def waits(payments: list[Payment]) -> str:
     served = [payment for payment in payments if payment.succeeded]

@@ -234,7 +234,7 @@ ROWS = {
     "full-5x": Row("Links of 200 kB/s, with five times that demand", full_links, demand(5)),
     "full-10x": Row("Links of 200 kB/s, with ten times that demand", full_links, demand(10)),
     "large": Row(
-        "Three responses from B, over 8 Mbit/s",
+        "Links of 8 Mbit/s, with three responses in all",
         large_responses,
         Load(1, 1_000_000),
         Setup(max_snapshot="1MiB"),
@@ -242,16 +242,18 @@ ROWS = {
     "lossy-link": Row("3% loss between A and B", partial(one_lossy_link, 0.03), Load(8, 20_000)),
     "cut-link": Row("A cannot reach B", partial(one_lossy_link, 1), Load(8, 20_000)),
     "mtu": Row("A's links drop packets over 1,400 bytes", mtu_hole, Load(3, 2000)),
-    "mtu-restart": Row("A restarts behind that MTU hole", restart_in_mtu_hole, Load(3, 2000)),
+    "mtu-restart": Row("A's links drop them, and A restarts", restart_in_mtu_hole, Load(3, 2000)),
     "one-way": Row("The direction from A to B gains 2.1 s", one_way_delay, Load(8, 2000)),
     "disk": Row("Every sync takes 800 ms, in one region", slow_disks, Load(5 / 3), ONE_REGION),
     "disk-kill": Row(
-        "A leader is killed while every sync takes 800 ms",
+        "Every sync takes 800 ms, while a leader is killed",
         election_on_slow_disks,
         Load(5 / 3),
         ONE_REGION,
     ),
-    "idle": Row("One response every 4 s", idle_links, Load(0.25, 60_000), host=Host.TUNED),
+    "idle": Row(
+        "Idle links, with the host settings", idle_links, Load(0.25, 60_000), host=Host.TUNED
+    ),
     "log": Row(
         "Nobody reads the access log's pipe",
         unread_log,

@@ -12,14 +12,14 @@ from collections import Counter
 from dataclasses import dataclass, field
 from functools import partial
 
-from rig import command
+from rig import command, table
 from rig.clients import Clients
 from rig.cluster import Cluster
 from rig.counts import count
 from rig.network import NO_DISTANCE, REGIONS, ROUND_TRIPS
 from rig.store import Site
 
-from .plans import NAMED, Plan, draw
+from .plans import FLOOD_EVERY, NAMED, Plan, draw
 from .trial import Trial
 from .validity import Validity
 
@@ -51,6 +51,19 @@ async def find_harm(trial: Trial) -> str | None:
     served = [payment for payment in trial.innocent() if payment.succeeded]
     counts = await count(trial.cluster, served[:: max(1, len(served) // REPLAYS)])
     return str(counts) if any(counts) else None
+
+
+def kind_of(name: str) -> str:
+    if name in NAMED:
+        return "Named plans"
+    return "Harmless events" if int(name) % FLOOD_EVERY else "Floods"
+
+
+def print_table(verdicts: dict[str, str]) -> None:
+    table.heading("Plans", "Passed", "Failed", "Without a valid run")
+    for kind in dict.fromkeys(map(kind_of, verdicts)):
+        own = Counter(verdict for name, verdict in verdicts.items() if kind_of(name) == kind)
+        table.row(kind, own["passed"], own["FAILED"], own["discarded"])
 
 
 @dataclass
@@ -108,6 +121,7 @@ class Campaign:
         runs = (partial(self.decide, name) for name in names)
         verdicts = [verdict async for verdict in command.in_order(options.jobs, runs)]
 
+        print_table(dict(zip(names, verdicts, strict=True)))
         undecided = verdicts.count("discarded")
         print(
             f"\n{self.totals['passed']} passed, {self.totals['FAILED']} failed and {undecided} had "
