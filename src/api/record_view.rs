@@ -37,7 +37,7 @@ pub(crate) struct GenerationView {
     pub(crate) generation: u64,
     pub(crate) fence: u64,
     pub(crate) attempts: u32,
-    first_granted_at: String,
+    pub(crate) first_granted_at: String,
     pub(crate) granted_at: String,
     /// The value of `Idempotency-Journal`, if the operation resumes.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -186,3 +186,9 @@ fn a_key_that_cannot_be_read_has_its_own_code() {
     let malformed = Problem::from(KeyError::Malformed(Malformed::Empty));
     assert_eq!(malformed.code(), Code::KeyMalformed);
 }
+
+#[test]
+fn untrusted_clock_names_a_missing_majority_too() {
+    let problem = Problem::from(SubmitError::ClockNotTrusted).limited_to_attempt();
+    assert!(problem.detail.contains("no majority"), "{}", problem.detail);
+}

@@ -43,7 +43,8 @@ impl Hold {
     pub(crate) fn obstacle(&self) -> Option<String> {
         let reason = match self {
             Self::Unchecked(nodes) => format!(
-                "node {} has not yet seen that its backup location is empty; see its log",
+                "node {} has not yet seen whether its backup location holds a backup to restore; \
+                 wait and see its log",
                 nodes.first()?
             ),
             Self::BackupFound => {
@@ -53,7 +54,7 @@ impl Hold {
         };
         Some(format!(
             "this new cluster executes no key, because {reason}, or run `oncegate cluster \
-             start-empty`"
+             start-empty` if earlier keys may execute again"
         ))
     }
 }

@@ -336,6 +336,8 @@ async fn apply(
 
 /// Fails if the old cluster shows a sign of life. Each of two clusters would execute a key once.
 async fn require_old_cluster_stopped(client: &Client, backup: &Backup) -> Result<(), CliError> {
+    eprintln!("checking that the old cluster has stopped");
+
     // The first check takes seconds, which gives former peers the time to dial a new node.
     let sign = if backup.has_writer().await? {
         "it keeps updating this backup".to_owned()

@@ -9,7 +9,8 @@ use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::response::{decode, decode_record};
 
-const NO_MATCH: &str = "no record has this reference, key, request ID or trace ID";
+const NO_MATCH: &str = "no record has this reference, key, request ID or trace ID; a request may \
+                        still have run, if its record has expired or was lost before a restore";
 const SEVERAL: &str =
     "several records match; run `oncegate records list VALUE`, and choose one with --record";
 const ONLY_KEY: &str = "no other record has this key; `oncegate records list VALUE` also scans \

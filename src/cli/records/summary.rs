@@ -53,6 +53,8 @@ fn summary(shown: &AdminRecord<'_>) -> String {
 fn fields(shown: &AdminRecord<'_>) -> Vec<(&'static str, Value)> {
     let AdminRecord { named, record, details, .. } = shown;
     let generation = record.generation.as_ref();
+    // A restore moves the last attempt of an unfinished request to its own time.
+    let began_earlier = generation.filter(|current| current.first_granted_at != current.granted_at);
     let completed = record.completed.as_ref();
     let response = completed.and_then(|completed| completed.revisions.last());
     let request = details.method.zip(details.path).map(|(method, path)| format!("{method} {path}"));
@@ -76,6 +78,7 @@ fn fields(shown: &AdminRecord<'_>) -> Vec<(&'static str, Value)> {
         ("cause", json!(details.cause)),
         ("blocked-step", json!(generation.and_then(|current| current.blocked_step.as_ref()))),
         ("attempts", json!(generation.map(|current| current.attempts))),
+        ("first-attempt", json!(began_earlier.map(|current| &current.first_granted_at))),
         ("last-attempt", json!(generation.map(|current| &current.granted_at))),
         ("releasable-at", json!(shown.releasable_at)),
         ("reconciler", json!(shown.reconciler.as_ref().and_then(list::last_lookup))),

@@ -106,6 +106,8 @@ fn a_lost_cluster_is_restored_and_runs_nothing_again_by_itself() {
         let old = Order::new(&fresh_key());
         let first = old.post(lost.gateway(0)).await;
         assert_eq!(first.status.as_u16(), 201);
+        let unknown = Order::new(&fresh_key()).path("/orders?drop=after");
+        assert_eq!(unknown.post(lost.gateway(0)).await.code(), "outcome-unknown");
 
         // Take two backups under load.
         let done = Arc::new(AtomicBool::new(false));
@@ -137,7 +139,9 @@ fn a_lost_cluster_is_restored_and_runs_nothing_again_by_itself() {
         }
 
         let restored = start(3, &upstream, SHORT).await;
-        let filled = fine(&cluster("restore", backups.path(), &restored, 0).await);
+        let output = cluster("restore", backups.path(), &restored, 0).await;
+        assert!(String::from_utf8_lossy(&output.stderr).contains("checking that the old cluster"));
+        let filled = fine(&output);
         assert!(filled["records"].as_u64() >= Some(orders.len() as u64 + 1), "{filled}");
         for order in orders.iter().chain([&old]) {
             let replay = order.post(restored.gateway(2)).await;
@@ -145,6 +149,9 @@ fn a_lost_cluster_is_restored_and_runs_nothing_again_by_itself() {
             assert_eq!(upstream.executions(&order.key), 1);
         }
         assert_eq!(old.post(restored.gateway(1)).await.text(), first.text());
+        let show = format!("records show {} --api {}", unknown.key, restored.api(0));
+        assert!(restored.cli(&show).await.unwrap().contains("first-attempt"));
+
         let never = Order::new(&fresh_key());
         for order in [&new, &never] {
             let closed = order.post(restored.gateway(0)).await;

@@ -168,7 +168,8 @@ fn record_is_read_by_a_value_that_no_other_has() {
             assert_eq!(records(command).await.unwrap().parse::<Value>().unwrap()["key"], "one");
         }
         assert!(records("show two").await.unwrap_err().contains("several records match"));
-        assert!(records("get three").await.unwrap_err().contains("no record has"));
+        let absent = records("get three").await.unwrap_err();
+        assert!(absent.contains("no record has") && absent.contains("may still have run"));
         assert!(records("get one --record r").await.unwrap_err().contains("cannot be used with"));
     });
 }
