@@ -18,6 +18,9 @@ from .trial import Trial
 
 SETTLE_SECONDS = 2
 
+# Within one region, leaders spread after five quiet seconds, which must precede the fault.
+SPREAD_SECONDS = 7
+
 
 def describe(name: str, row: Row) -> str:
     load = f"{row.load.rate:.3g}/s in each region, {row.load.response_bytes:,} bytes"
@@ -30,7 +33,11 @@ async def measure(options: Namespace, name: str, row: Row) -> tuple[list[str], l
     site = Site(name, options.logs, NO_DISTANCE if is_near else ROUND_TRIPS, row.host)
 
     async with Cluster(options.binary, site, row.setup) as cluster:
-        await cluster.settle(SETTLE_SECONDS, REGIONS if is_near else "A")
+        if is_near:
+            await cluster.settle(SPREAD_SECONDS, REGIONS)
+        else:
+            await cluster.settle(SETTLE_SECONDS, "A")
+
         trial = Trial(cluster, Clients(cluster, row.load), options.seconds, options.verbose)
         with watching(cluster, trial.samples):
             await row.run(trial)
