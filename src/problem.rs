@@ -394,7 +394,7 @@ impl From<SubmitError> for Problem {
             }
             SubmitError::NameTooLong => Self::invalid(detail),
             SubmitError::ClockNotTrusted => Self::unavailable(format!(
-                "{detail}; a clock is wrong, or no majority of the nodes can be reached to confirm it"
+                "{detail}; a clock is wrong, or no majority of the nodes answers to confirm it"
             )),
             _ => Self::unavailable(detail),
         }
