@@ -34,6 +34,8 @@ benchmark_tools() {
         cargo test --manifest-path bench/Cargo.toml --locked --quiet
     fi
     python3 -B -m unittest discover --quiet --start-directory bench/report
+    python3 -B -m unittest discover --quiet --start-directory bench/figures
+    python3 -B bench/figures/renew.py --check
 }
 
 dependencies() {

@@ -1,0 +1,110 @@
+"""Tables from those that the rig's cases print."""
+
+from collections.abc import Callable
+from functools import partial
+
+import saved
+from saved import Row
+
+OPERATOR = "Keys that needed an operator"
+HARM = "Second effects", "Lost effects", OPERATOR
+MEDIANS = "Median in ms (multiple of the limit)"
+LONGEST = "Longest wait (s)"
+
+INCIDENT_COUNTS = "Payments", "Failed clients", "Double charges", OPERATOR, "Upstream requests"
+CROWDS = {
+    "slow-route": "2,200 requests wait on one route",
+    "slow-route-small": "The same under 256 MiB",
+    "one-user": "One user sends 2,200 slow payments",
+    "one-user-small": "The same under 256 MiB",
+    "thousands": "6,500 requests wait at a standalone gateway",
+    "stuck": "Under 256 MiB, 1,500 responses of 60 kB arrive after 56 s",
+    "follower": "They reach a follower under 256 MiB",
+    "workers": "They come through the claims API",
+}
+
+
+def columns(name: str, *titles: str) -> Callable[[], list[Row]]:
+    """Some columns of the case's table that has them all."""
+
+    def select() -> list[Row]:
+        rows = (row for row in saved.rows(name) if row.keys() >= set(titles))
+        return [{title: row[title] for title in titles} for row in rows]
+
+    return select
+
+
+def total(cells: list[str]) -> str:
+    """Add up cells such as "– / 2 / 0" place by place."""
+    places = zip(*(cell.split(" / ") for cell in cells), strict=True)
+    return "/".join("–" if "–" in place else str(sum(map(int, place))) for place in places)
+
+
+def summed(rows: list[Row], by: str, titles: tuple[str, ...]) -> list[Row]:
+    groups: dict[str, list[Row]] = {}
+    for row in rows:
+        groups.setdefault(row[by], []).append(row)
+    groups["Total"] = rows
+
+    return [
+        {by: name, **{title: total([row[title] for row in group]) for title in titles}}
+        for name, group in groups.items()
+    ]
+
+
+def incidents() -> list[Row]:
+    return summed(saved.rows("incidents"), "Event", INCIDENT_COUNTS)
+
+
+def refusals() -> list[Row]:
+    return summed(saved.rows("refusals"), "Plans", ("Passed", "Failed"))
+
+
+def crowds() -> list[Row]:
+    peak = "Peak memory, with sockets under a limit"
+    titles = "Ran at once", "Others served", peak, "Target"
+    return [
+        {"Event": CROWDS[row["Row"]], **{title: row[title] for title in titles}}
+        for row in saved.rows("crowds")
+    ]
+
+
+def flow() -> list[Row]:
+    return sorted(saved.rows("flow"), key=lambda row: row["Fault"])
+
+
+def deployments() -> list[Row]:
+    runs = saved.runs("deployments").items()
+    return [{"Option": f"`{option}`", MEDIANS: run["rows"][0][MEDIANS]} for option, run in runs]
+
+
+TABLES: dict[str, Callable[[], list[Row]]] = {
+    **{table.__name__: table for table in (incidents, refusals, crowds, flow, deployments)},
+    **{name: partial(saved.rows, name) for name in ("week", "footprint", "overhead")},
+    **{name: columns(name, "Measurement", "Result") for name in ("cost", "stored-requests")},
+    "scale": columns("scale", "Nodes", "Claims a second", "÷ 3 nodes"),
+    "memory": columns(
+        "memory", "Row", "Limit", "Served", "Peak memory (with the page cache)", "Kills", *HARM
+    ),
+    "regions": columns(
+        "regions",
+        "Event",
+        "Leaders",
+        "Payments",
+        "Failed clients",
+        LONGEST,
+        MEDIANS,
+        "Remarks",
+        "Target",
+    ),
+    "regions-etcd": columns(
+        "regions-etcd", "Event", "Payments", "Failed clients", LONGEST, MEDIANS
+    ),
+    "homes": columns("homes", "Scenario", "Result"),
+    "kinds of homes": columns(
+        "homes", "`survive`", "`respond`", "In the home's region", "Elsewhere"
+    ),
+    "payments": columns(
+        "payments", "Clients", "System", "Median", "p99", "Payments per second", "÷ restate-tuned"
+    ),
+}
