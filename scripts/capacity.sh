@@ -34,7 +34,7 @@ function cost(n, s) { return claim(n) * (1 + (215 / 148 - 1) * (least(16, most(3
 BEGIN {
     replicas = 3
     record = 360       # bytes on disk for a key, without its response
-    request = 2        # the cost of a claim and its completion, in claims
+    request = 0.00114  # CPU seconds for a request on three nodes, with a gateway, encryption and a backup
     shard = 18000      # commands a second that one shard was seen to take
     merging = 2        # disk per byte of live data, with its garbage
     size = 8 * 2 ^ 30  # bytes of records in a shard
@@ -42,9 +42,9 @@ BEGIN {
     packets = 1.05     # bytes on a link per byte of a response
     messages = 1100    # bytes on a link for a key, without its response
     idle = 4000        # bytes a second on a link without requests
-    rebuilt = 41000    # keys a second that a new replica receives
-    restored = 9000    # keys a second in a restore
-    timed = 1200       # bytes of a response in those two measurements
+    rebuilt = 17600    # keys a second that a new replica receives
+    restored = 8600    # keys a second in a restore
+    timed = 900        # bytes of a stored response in those two measurements
 
     commands = 2 * rate
     bytes = keys * (record + response)
@@ -53,7 +53,7 @@ BEGIN {
     for_disk = up(replicas * bytes * merging / 1e9 / ((disk - other - reserve) * (1 - spare)))
     engines = most(1, int(processors / 2))
     usable = engines / 0.4 < processors ? engines / 0.4 : processors  # engine threads do 40% of the work
-    demand = rate * request / (usable * (1 - spare))
+    demand = rate * request / claim(3) / (usable * (1 - spare))
     shards = most(up(bytes / size), up(2 * commands / shard))
     for_processors = 3
     while (for_processors < 100 && for_processors < demand * cost(for_processors, shards)) for_processors++
