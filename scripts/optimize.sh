@@ -20,12 +20,13 @@ binary=$target/dist/oncegate profile=$target/oncegate.profdata
 mkdir -p "$target/dist"
 
 work=$(mktemp -d) upstream=''
-cleanup() {
+stop_servers() {
     [[ ! -d $work/cluster ]] || scripts/cluster-down.sh --dir "$work/cluster"
     [[ -z $upstream ]] || kill "$upstream"
-    rm -rf "$work"
+    rm -rf "$work/cluster"
+    upstream=''
 }
-trap cleanup EXIT
+trap 'stop_servers; rm -rf "$work"' EXIT
 
 # With --target, the flags do not apply to build scripts. Link-time optimization is a flag of the
 # last step, because a Cargo profile that differs between the builds would rename their functions.
@@ -39,7 +40,11 @@ build() { # LTO RUSTC_FLAG...
 # Only the nodes' profiles are kept, not the load generator's.
 bench() { LLVM_PROFILE_FILE=/dev/null "$binary" bench "$@"; }
 
-train() {
+# The compiler optimizes code that the training has not run for size, and not for speed.
+train() { # plain|encrypted
+    mkdir "$work/cluster"
+    [[ $1 == plain ]] || (umask 077 && od -An -N32 -tx1 /dev/urandom | tr -d ' \n' >"$work/cluster/encryption.key")
+
     local port=$((20000 + RANDOM % 10000)) load=(--connections 64 --seconds 6 --warm-up 0)
     local api=127.0.0.1:$((port + 101)),127.0.0.1:$((port + 102)),127.0.0.1:$((port + 103))
     LLVM_PROFILE_FILE=/dev/null "$binary" bench upstream --listen "127.0.0.1:$port" &
@@ -51,11 +56,12 @@ train() {
     bench gateway --gateway "127.0.0.1:$((port + 201))" "${load[@]}"
     bench replays --gateway "127.0.0.1:$((port + 202))" "${load[@]}"
     # A process writes its profile when it exits.
-    scripts/cluster-down.sh --dir "$work/cluster"
+    stop_servers
 }
 
 build off -Cprofile-generate
-train >&2
+train plain >&2
+train encrypted >&2
 "$profdata" merge -o "$profile" "$work"/*.profraw
 build "${LTO:-fat}" "-Cprofile-use=$profile" -Cembed-bitcode=yes
 echo "$binary"
