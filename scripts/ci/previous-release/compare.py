@@ -16,19 +16,24 @@ class Correction:
 
     tests: list[str]
     wrong_result: str
+    message: str = ""  # A part of the only failure that is excused.
+
+    def excuses(self, messages: list[str]) -> bool:
+        return bool(messages) and all(self.message in each for each in messages)
 
 
-def read_results(reports: list[str]) -> dict[str, bool]:
-    """Return whether each test that ran has failed, by `FILE::NAME[PARAMETERS]`."""
-    results: dict[str, bool] = {}
+def read_results(reports: list[str]) -> dict[str, list[str]]:
+    """Return the failures' messages of each test that ran, by `FILE::NAME[PARAMETERS]`."""
+    results: dict[str, list[str]] = {}
     for report in reports:
         for case in ElementTree.parse(report).iter("testcase"):
             if case.find("skipped") is not None:
                 continue
             module = case.attrib["classname"].rpartition(".")[2]
             name = f"{module}.py::{case.attrib['name']}"
-            has_failed = case.find("failure") is not None or case.find("error") is not None
-            results[name] = results.get(name, False) or has_failed
+            failures = case.findall("failure") + case.findall("error")
+            messages = [" ".join(each.get("message", "").split()) for each in failures]
+            results.setdefault(name, []).extend(messages)
     return results
 
 
@@ -36,19 +41,20 @@ def matches(pattern: str, test: str) -> bool:
     return re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), test) is not None
 
 
-def compare(results: dict[str, bool], corrections: list[Correction]) -> list[str]:
+def compare(results: dict[str, list[str]], corrections: list[Correction]) -> list[str]:
     """Print what became of each exception, and return the problems."""
     problems = []
-    unexplained = {test for test, has_failed in results.items() if has_failed}
+    unexplained = {test for test, messages in results.items() if messages}
     for correction in corrections:
         for pattern in correction.tests:
             matched = {test for test in results if matches(pattern, test)}
-            unexplained -= matched
+            excused = {test for test in matched if correction.excuses(results[test])}
+            unexplained -= excused
             if not matched:
                 print(f"not run: {pattern}")
-            elif any(results[test] for test in matched):
+            elif excused:
                 print(f"fails as listed: {pattern}\n    {correction.wrong_result}")
-            else:
+            elif not any(results[test] for test in matched):
                 problems.append(f"no longer fails, so remove its exception: {pattern}")
     return problems + [f"fails without an exception: {test}" for test in sorted(unexplained)]
 
