@@ -37,19 +37,29 @@ def _machine() -> str:
     return f"{os.cpu_count()} cores, {model[1] if model else platform.machine()}"
 
 
+def _run(words: list[str], release: Path) -> subprocess.CompletedProcess[str]:
+    """Capture the output of bench/run.sh, and show its progress meanwhile."""
+    command = ["bench/run.sh", *words]
+    env = {**os.environ, "ONCEGATE_BIN": str(release)}
+    messages = ""
+    with tempfile.TemporaryFile("w+") as output:
+        with subprocess.Popen(
+            command, cwd=saved.ROOT, env=env, stdout=output, stderr=subprocess.PIPE, text=True
+        ) as child:
+            for line in child.stderr or ():
+                sys.stderr.write(line)
+                messages += line
+
+        output.seek(0)
+        return subprocess.CompletedProcess(command, child.returncode, output.read(), messages)
+
+
 def _attempt(command: str, is_suite: bool, binaries: Binaries) -> list[saved.Row] | None:
     """Return `None` if the run was invalid."""
     paths = {"TUNED": binaries.tuned, "PREVIOUS": binaries.previous}
     with tempfile.TemporaryDirectory() as out:
         words = [str(paths.get(word, word)) for word in command.split()]
-        result = subprocess.run(
-            ["bench/run.sh", *words, *(["--out", out] if is_suite else [])],
-            cwd=saved.ROOT,
-            env={**os.environ, "ONCEGATE_BIN": str(binaries.release)},
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+        result = _run([*words, "--out", out] if is_suite else words, binaries.release)
         print(result.stdout, flush=True)
 
         if result.returncode and MISSED not in result.stderr:

@@ -30,6 +30,11 @@ LOOKUP_SECONDS_MAX = 1
 RESTORE_TO_REBUILD_MAX = 1.5
 
 
+class Payments(NamedTuple):
+    p99: float
+    failed: int
+
+
 class Result(NamedTuple):
     keys: int
     fill: float
@@ -38,9 +43,12 @@ class Result(NamedTuple):
     lookup: float
     rebuild: float
     restore: float
-    quiet_p99: float
-    expiring_p99: float
+    quiet: Payments
+    expiring: Payments
     expired: int
+
+    def failed_payments(self) -> int:
+        return self.quiet.failed + self.expiring.failed
 
     def meets_targets(self) -> bool:
         is_restore_fast = self.restore <= RESTORE_TO_REBUILD_MAX * self.rebuild
@@ -54,9 +62,10 @@ class Result(NamedTuple):
             f"The slowest of {SAMPLES} `records show`": f"{self.lookup:.2f} s",
             "Rebuild of a node": f"{self.rebuild:.0f} s",
             "Restore of the cluster": f"{self.restore:.0f} s",
-            "p99 of payments": f"{1000 * self.quiet_p99:.0f} ms",
-            "p99 while keys expire": f"{1000 * self.expiring_p99:.0f} ms",
+            "p99 of payments": f"{1000 * self.quiet.p99:.0f} ms",
+            "p99 while keys expire": f"{1000 * self.expiring.p99:.0f} ms",
             "Keys that expired": f"{self.expired:,}",
+            "Failed payments": f"{self.failed_payments():,}",
         }
 
 
@@ -75,14 +84,17 @@ async def responses_to(shop: Shop, orders: list[Order]) -> list[bytes]:
     return [response.body for response in responses]
 
 
-async def p99_of_payments(shop: Shop, seconds: int) -> float:
+async def pay(shop: Shop, seconds: int) -> Payments:
     clients = Clients(shop, PAYMENTS)
     await clients.pay_for(seconds)
     if failed := [payment for payment in clients.payments if not payment.succeeded]:
-        raise RuntimeError(f"{len(failed)} payments have failed: {failed[0].failures}")
+        print(f"{len(failed)} payments have failed: {failed[0].failures}", file=sys.stderr)
     if reason := clients.why_invalid():
         print(f"warning: a p99 is invalid, because {reason}", file=sys.stderr)
-    return percentile(clients.payments, 99)
+
+    p99 = percentile(clients.payments, 99)
+    print(f"paid with a p99 of {1000 * p99:.0f} ms", file=sys.stderr)
+    return Payments(p99, len(failed))
 
 
 async def replace_third_node(shop: Shop) -> None:
@@ -101,16 +113,17 @@ async def measure(options: Namespace, keys: int) -> Result:
         memory = max(node.anonymous_bytes() for node in nodes)
         await shop.wait_backed_up()
         fill_cpu = cpu_seconds(nodes) - cpu_before
-        print(f"stored {keys:,} keys in {fill:.0f} s", file=sys.stderr)
+        print(f"stored {keys:,} keys in {fill:.0f} s ({fill_cpu:.0f} s of CPU)", file=sys.stderr)
 
-        quiet_p99 = await p99_of_payments(shop, options.seconds)
+        quiet = await pay(shop, options.seconds)
         lookups = [await timed(shop.cli(1, "records", "show", order.key)) for order in samples]
+        print(f"found each key within {max(lookups):.2f} s", file=sys.stderr)
 
         has_time, has_keys = lasting(options.seconds), times(keys)
         retention = asyncio.create_task(asyncio.sleep(options.seconds))
         expired = await shop.fill((EXPIRING_PATH,), lambda: has_time() and has_keys())
         await retention
-        expiring_p99 = await p99_of_payments(shop, options.seconds)
+        expiring = await pay(shop, options.seconds)
 
         await shop.lose(3)
         rebuild = await timed(replace_third_node(shop))
@@ -121,6 +134,7 @@ async def measure(options: Namespace, keys: int) -> Result:
         began = time.monotonic()
         restored = json.loads(await shop.drill())["records"]
         restore = time.monotonic() - began
+        print(f"restored the cluster in {restore:.0f} s", file=sys.stderr)
         if restored < keys or await responses_to(shop, samples) != first_responses:
             raise RuntimeError(f"the restore of {restored:,} records has lost keys")
 
@@ -132,8 +146,8 @@ async def measure(options: Namespace, keys: int) -> Result:
         max(lookups),
         rebuild,
         restore,
-        quiet_p99,
-        expiring_p99,
+        quiet,
+        expiring,
         expired,
     )
 
@@ -145,6 +159,9 @@ async def main(options: Namespace) -> bool:
     table.heading("Measurement", f"{small.keys:,} keys", f"{large.keys:,} keys")
     for title, cell in small.cells().items():
         table.row(title, cell, large.cells()[title])
+
+    if small.failed_payments() or large.failed_payments():
+        return False
     return bool(options.no_targets) or large.meets_targets()
 
 
