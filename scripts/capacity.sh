@@ -28,9 +28,9 @@ function up(x) { return x == int(x) ? x : int(x) + 1 }
 function least(a, b) { return a < b ? a : b }
 function most(a, b) { return a > b ? a : b }
 # CPU seconds per claim over all nodes, interpolated between the measurements with 3, 5 and 9 nodes.
-function claim(n) { return (n <= 5 ? 148 + (n - 3) * (262 - 148) / 2 : n <= 9 ? 262 + (n - 5) * (269 - 262) / 4 : 269) / 1e6 }
+function claim(n) { return (n <= 5 ? 264 + (n - 3) * (496 - 264) / 2 : n <= 9 ? 496 + (n - 5) * (714 - 496) / 4 : 714) / 1e6 }
 # The same with s shards, interpolated between the measurements with 3 and 16 shards on three nodes.
-function cost(n, s) { return claim(n) * (1 + (215 / 148 - 1) * (least(16, most(3, 3 * s / n)) - 3) / 13) }
+function cost(n, s) { return claim(n) * (1 + (475 / 264 - 1) * (least(16, most(3, 3 * s / n)) - 3) / 13) }
 BEGIN {
     replicas = 3
     record = 360       # bytes on disk for a key, without its response

@@ -37,7 +37,7 @@ MEASUREMENTS = {
     "counters": Measurement(
         "counters --servers oncegate+gateway+nodes=1 --cases protected:32 --runs 1", is_suite=True
     ),
-    "week": Measurement("week --keys 300000 --seconds 10"),
+    "week": Measurement("week --seconds 20"),
     "footprint": Measurement("footprint"),
     "scale": Measurement("scale --runs 2 --seconds 8"),
     "overhead": Measurement("overhead --runs 3 --seconds 3"),

@@ -33,9 +33,6 @@ def render(name: str) -> str:
 def filled(page: str) -> str:
     def fill(place: re.Match[str]) -> str:
         start, name, end = place.groups()
-        # A table keeps its text until its measurement has first been saved.
-        if name in MEASUREMENTS and not saved.load(name):
-            return place[0]
         return f"{start}\n{render(name)}\n\n{end}"
 
     return PLACE.sub(fill, page)
