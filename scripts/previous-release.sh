@@ -38,6 +38,8 @@ git -C "$root" diff --numstat --no-renames "$release" -- sdk/tests/vectors | awk
 
 # A build of this checkout would have today's test drivers.
 unset SDK_BUILD
+# Under these, pytest words its failures otherwise than the exceptions expect.
+unset CI BUILD_NUMBER
 reports=()
 for part in ${PARTS:-clients manual}; do
     case $part in
