@@ -72,3 +72,6 @@ MEASUREMENTS = {
 
 # These suites run the tuned build beside the release build, as their baseline.
 WITH_TUNED = ("stores", "proxy")
+
+# These cases take too long to run twice, so the tuned build replaces the release build.
+ON_TUNED = ("week",)

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import markdown
 import saved
-from measurements import MEASUREMENTS, WITH_TUNED
+from measurements import MEASUREMENTS, ON_TUNED, WITH_TUNED
 
 ATTEMPTS = 3
 
@@ -85,6 +85,9 @@ def measure(name: str, binaries: Binaries) -> list[str]:
         builds["tuned"] = _version(binaries.tuned)
         command = re.sub(r"oncegate([^,]*)", r"oncegate\1,baseline\1", command, count=1)
         command += " --baseline TUNED"
+    if binaries.tuned and name in ON_TUNED:
+        builds = {"tuned": _version(binaries.tuned)}
+        command += " --binary TUNED"
 
     earlier = saved.load(name).items()
     done = {part for part, run in earlier if (run["command"], run["builds"]) == (command, builds)}
