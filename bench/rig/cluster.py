@@ -119,6 +119,16 @@ class Cluster(Store):
 
     async def add_node(self) -> None:
         """Start one more node, and wait until it has its share of the replicas."""
+        await self.wait_ready(await self._admit_node("--wait=1h"))
+
+    async def replace_node(self, dead: int) -> int:
+        """Replace a dead node as the manual says, and return the new one."""
+        node = await self._admit_node()
+        await self.cli(1, "cluster", "remove-node", f"--id={dead}", "--wait=1h")
+        await self.wait_ready(node)
+        return node
+
+    async def _admit_node(self, *flags: str) -> int:
         if not self.setup.is_plain:
             raise RuntimeError("a joining node has no certificate; set `is_plain` in the Setup")
 
@@ -129,8 +139,8 @@ class Cluster(Store):
         await self.start(node)
 
         place = f"--addr={self.address(node, PEER_PORT)}", f"--region={self._stated_region(node)}"
-        await self.cli(1, "cluster", "add-node", f"--id={node}", *place, "--wait=1h")
-        await self.wait_ready(node)
+        await self.cli(1, "cluster", "add-node", f"--id={node}", *place, *flags)
+        return node
 
     async def start(self, process: int, output: int | None = None) -> None:
         self.withdrawn.add(process)

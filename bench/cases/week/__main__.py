@@ -35,14 +35,19 @@ class Payments(NamedTuple):
     failed: int
 
 
+class Recovery(NamedTuple):
+    seconds: float
+    cpu_per_node: float
+
+
 class Result(NamedTuple):
     keys: int
     fill: float
     fill_cpu: float
     memory: int
     lookup: float
-    rebuild: float
-    restore: float
+    rebuild: Recovery
+    restore: Recovery
     quiet: Payments
     expiring: Payments
     expired: int
@@ -51,7 +56,7 @@ class Result(NamedTuple):
         return self.quiet.failed + self.expiring.failed
 
     def meets_targets(self) -> bool:
-        is_restore_fast = self.restore <= RESTORE_TO_REBUILD_MAX * self.rebuild
+        is_restore_fast = self.restore.seconds <= RESTORE_TO_REBUILD_MAX * self.rebuild.seconds
         return is_restore_fast and self.lookup < LOOKUP_SECONDS_MAX
 
     def cells(self) -> dict[str, str]:
@@ -60,8 +65,10 @@ class Result(NamedTuple):
             "CPU per request, all nodes": f"{1e6 * self.fill_cpu / self.keys:,.0f} µs",
             "Memory of a node": f"{self.memory // MIB} MiB",
             f"The slowest of {SAMPLES} `records show`": f"{self.lookup:.2f} s",
-            "Rebuild of a node": f"{self.rebuild:.0f} s",
-            "Restore of the cluster": f"{self.restore:.0f} s",
+            "Rebuild of a node": f"{self.rebuild.seconds:.0f} s",
+            "CPU of the new node in the rebuild": f"{self.rebuild.cpu_per_node:.0f} s",
+            "Restore of the cluster": f"{self.restore.seconds:.0f} s",
+            "CPU of each node in the restore": f"{self.restore.cpu_per_node:.0f} s",
             "p99 of payments": f"{1000 * self.quiet.p99:.0f} ms",
             "p99 while keys expire": f"{1000 * self.expiring.p99:.0f} ms",
             "Keys that expired": f"{self.expired:,}",
@@ -97,9 +104,28 @@ async def pay(shop: Shop, seconds: int) -> Payments:
     return Payments(p99, len(failed))
 
 
-async def replace_third_node(shop: Shop) -> None:
-    await shop.add_node()
-    await shop.cli(1, "cluster", "remove-node", "--id=3", "--wait=1h")
+async def rebuild_node(shop: Shop) -> Recovery:
+    await shop.lose(3)
+    began = time.monotonic()
+    node = await shop.replace_node(3)
+    seconds = time.monotonic() - began
+
+    print(f"rebuilt a node in {seconds:.0f} s", file=sys.stderr)
+    return Recovery(seconds, cpu_seconds([shop.running[node]]))
+
+
+async def restore_cluster(shop: Shop, keys: int) -> Recovery:
+    await shop.wait_backed_up()
+    await shop.start_anew()
+    began = time.monotonic()
+    restored = json.loads(await shop.drill())["records"]
+    seconds = time.monotonic() - began
+    if restored < keys:
+        raise RuntimeError(f"only {restored:,} of {keys:,} keys were restored")
+
+    print(f"restored the cluster in {seconds:.0f} s", file=sys.stderr)
+    nodes = list(shop.running.values())
+    return Recovery(seconds, cpu_seconds(nodes) / len(nodes))
 
 
 async def measure(options: Namespace, keys: int) -> Result:
@@ -125,18 +151,10 @@ async def measure(options: Namespace, keys: int) -> Result:
         await retention
         expiring = await pay(shop, options.seconds)
 
-        await shop.lose(3)
-        rebuild = await timed(replace_third_node(shop))
-        print(f"rebuilt a node in {rebuild:.0f} s", file=sys.stderr)
-
-        await shop.wait_backed_up()
-        await shop.start_anew()
-        began = time.monotonic()
-        restored = json.loads(await shop.drill())["records"]
-        restore = time.monotonic() - began
-        print(f"restored the cluster in {restore:.0f} s", file=sys.stderr)
-        if restored < keys or await responses_to(shop, samples) != first_responses:
-            raise RuntimeError(f"the restore of {restored:,} records has lost keys")
+        rebuild = await rebuild_node(shop)
+        restore = await restore_cluster(shop, keys)
+        if await responses_to(shop, samples) != first_responses:
+            raise RuntimeError("the restored cluster replays other responses")
 
     return Result(
         keys,
