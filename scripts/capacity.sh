@@ -34,7 +34,7 @@ function cost(n, s) { return claim(n) * (1 + (475 / 264 - 1) * (least(16, most(3
 BEGIN {
     replicas = 3
     record = 360       # bytes on disk for a key, without its response
-    request = 0.00114  # CPU seconds for a request on three nodes, with a gateway, encryption and a backup
+    request = 0.00076  # CPU seconds for a request on three nodes, with a gateway, encryption and a backup
     shard = 18000      # commands a second that one shard was seen to take
     merging = 2        # disk per byte of live data, with its garbage
     size = 8 * 2 ^ 30  # bytes of records in a shard
@@ -42,8 +42,8 @@ BEGIN {
     packets = 1.05     # bytes on a link per byte of a response
     messages = 1100    # bytes on a link for a key, without its response
     idle = 4000        # bytes a second on a link without requests
-    rebuilt = 17600    # keys a second that a new replica receives
-    restored = 8600    # keys a second in a restore
+    rebuilt = 39000    # keys a second that a new replica receives
+    restored = 9900    # keys a second in a restore
     timed = 900        # bytes of a stored response in those two measurements
 
     commands = 2 * rate
