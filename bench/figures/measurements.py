@@ -33,7 +33,7 @@ MEASUREMENTS = {
     ),
     "proxy": Measurement("proxy --servers oncegate+gateway,nginx --seconds 4", is_suite=True),
     "shapes": Measurement(f"--servers {SHAPES} --cases claim:64", is_suite=True),
-    "overload": Measurement("overload --runs 1 --seconds 10 --warm-up 2", is_suite=True),
+    "overload": Measurement("overload --seconds 10 --warm-up 2", is_suite=True),
     "counters": Measurement(
         "counters --servers oncegate+gateway+nodes=1 --cases protected:32 --runs 1", is_suite=True
     ),

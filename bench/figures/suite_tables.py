@@ -32,12 +32,16 @@ def middle(runs: list[Row], field: str) -> float:
     return float(median(run[field] for run in runs))
 
 
+def with_range(ratios: list[float]) -> str:
+    return f"{median(ratios):.2f} ({min(ratios):.2f}–{max(ratios):.2f})"
+
+
 def ratio(own: list[Row], other: list[Row]) -> str:
     """The median and the range of the ratios of throughput within each run."""
     ratios = [
         above["ops_per_s"] / below["ops_per_s"] for above, below in zip(own, other, strict=True)
     ]
-    return f"{median(ratios):.2f} ({min(ratios):.2f}–{max(ratios):.2f})"
+    return with_range(ratios)
 
 
 def builds_in(name: str) -> dict[str, str]:
@@ -111,24 +115,30 @@ def shapes() -> list[Row]:
     return rows
 
 
+def overload_row(steps: tuple[Row, ...], peaks: list[float]) -> Row:
+    """One offered load, from its step and the highest capacity of each run."""
+
+    def typical(field: str) -> str:
+        return f"{median(step[field] for step in steps):,.0f}"
+
+    shares = [step["goodput"] / peak for step, peak in zip(steps, peaks, strict=True)]
+    refused = typical("refused_per_s")
+    return {
+        "Offered load": f"{steps[0]['load']:.0%}",
+        "Goodput a second": typical("goodput"),
+        "÷ the highest capacity": with_range(shares),
+        "Median": f"{typical('p50_ms')} ms",
+        "p99": f"{typical('p99_ms')} ms",
+        "Refused a second": refused,
+        "Median of a refusal": "" if refused == "0" else f"{typical('refusal_p50_ms')} ms",
+        "Unsent a second": typical("unsent_per_s"),
+    }
+
+
 def overload() -> list[Row]:
-    [run] = saved.rows("overload")
-    peak = max(step["capacity"] for step in run["steps"])
-    return [
-        {
-            "Offered load": f"{step['load']:.0%}",
-            "Goodput a second": f"{step['goodput']:,.0f}",
-            "÷ the highest capacity": f"{step['goodput'] / peak:.2f}",
-            "Median": f"{step['p50_ms']:,.0f} ms",
-            "p99": f"{step['p99_ms']:,.0f} ms",
-            "Refused a second": f"{step['refused_per_s']:,.0f}",
-            "Median of a refusal": f"{step['refusal_p50_ms']:,.0f} ms"
-            if step["refused_per_s"]
-            else "",
-            "Unsent a second": f"{step['unsent_per_s']:,.0f}",
-        }
-        for step in run["steps"]
-    ]
+    runs = [run["steps"] for run in saved.rows("overload")]
+    peaks = [max(step["capacity"] for step in steps) for steps in runs]
+    return [overload_row(steps, peaks) for steps in zip(*runs, strict=True)]
 
 
 def counters() -> list[Row]:
