@@ -94,8 +94,11 @@ pub const RELEASE_0_9: u16 = 13;
 /// searches.
 pub const RELEASE_0_9_OPERATIONS: u16 = 14;
 
+/// Adds the policy settings and peer messages of release 0.10.0.
+pub const RELEASE_0_10: u16 = 15;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = RELEASE_0_9_OPERATIONS;
+pub const SUPPORTED: u16 = RELEASE_0_10;
 
 /// The active version as one process knows it. Clones share it.
 #[derive(Clone, Default)]
