@@ -41,6 +41,7 @@
 //! | [`INTEGRITY_LEDGER`], [`INTEGRITY_REPORT`] | `raft::integrity` | log; between nodes |
 //! | [`LEDGER_WITH_DISPUTES`], [`REPORT_WITH_EVIDENCE`] | the same | from feature version 7 |
 //! | [`REPORT_WITH_ANNOUNCEMENTS`] | the same | between nodes, from version 12 |
+//! | [`LEDGER_WITH_UNVERIFIED`], [`REPORT_WITH_UNVERIFIED`] | the same | from version 15 |
 //! | [`VOTE`] | `raft::wire::WireVote` | answer to a snapshot |
 //! | [`LOG_ID`] | `raft::wire::WireLogId` | log: committed and purged positions |
 //! | [`APPEND`], [`APPEND_REPLY`] | `raft::wire` | between replicas |
@@ -186,6 +187,8 @@ pub(crate) const INTEGRITY_REPORT: u8 = 1;
 pub(crate) const LEDGER_WITH_DISPUTES: u8 = 2;
 pub(crate) const REPORT_WITH_EVIDENCE: u8 = 2;
 pub(crate) const REPORT_WITH_ANNOUNCEMENTS: u8 = 3;
+pub(crate) const LEDGER_WITH_UNVERIFIED: u8 = 3;
+pub(crate) const REPORT_WITH_UNVERIFIED: u8 = 4;
 pub(crate) const VOTE: u8 = 1;
 pub(crate) const LOG_ID: u8 = 1;
 pub(crate) const APPEND: u8 = 1;

@@ -4,6 +4,7 @@ mod background;
 mod balance;
 mod bootstrap;
 mod checkpoints;
+mod examination;
 mod feature_activation;
 mod first_hold;
 mod formation;
@@ -477,13 +478,22 @@ impl Service for NodeService {
         }
     }
 
+    fn is_outdated(&self, hello: &PeerHello) -> bool {
+        let Some(router) = self.router() else { return false };
+        let instance = router.metadata().nodes.get(&hello.node).and_then(|member| member.instance);
+        instance == Some(hello.instance) && router.features.admit(hello.version).is_err()
+    }
+
     fn serve(&self, from: Caller, request: Request, reply: Reply) {
         if request.kind == u8::from(Opcode::Witness) {
             // Never refused, and served to nodes that rolled-back metadata does not list.
             if let Some(router) = self.router().filter(|_| self.bootstrapper.is_formed()) {
-                witness::serve(self.integrity.clone(), router, from.node, request.body, reply);
+                witness::serve(self.integrity.clone(), router, from, request.body, reply);
             }
             return;
+        }
+        if from.suspect.is_some() {
+            return reply.refuse();
         }
         if request.kind == u8::from(Opcode::ChecksBackup) {
             // Never refused, because the founder takes a refusal for an older release.
@@ -509,7 +519,7 @@ impl Service for NodeService {
     }
 
     fn closed(&self, from: Caller) {
-        let Some(router) = self.router() else { return };
+        let Some(router) = self.router().filter(|_| from.suspect.is_none()) else { return };
         for id in router.groups() {
             if let Some(inbound) = router.inbound(id) {
                 inbound.closed(from);

@@ -53,7 +53,7 @@ use crate::types::{NodeId, ShardId};
 #[cfg(feature = "testing")]
 pub(crate) use self::formats::format;
 pub use self::processes::Duplicate;
-pub(crate) use self::processes::Processes;
+pub(crate) use self::processes::{Processes, SuspectId};
 pub(crate) use self::refusals::Refusal;
 pub(crate) use self::tcp::TcpTransport;
 
@@ -208,6 +208,12 @@ pub(crate) trait Service: Send + Sync + 'static {
     /// The reason and the remedy, which both sides show to operators.
     fn admit(&self, hello: &PeerHello) -> Result<(), String>;
 
+    /// Whether [`Service::admit`] refuses a member only because its release is too old. Such a
+    /// process is examined like a [second one](processes).
+    fn is_outdated(&self, _hello: &PeerHello) -> bool {
+        false
+    }
+
     /// Handles a request, in arrival order per connection. Must not block: queue the request or
     /// spawn a task. Never called for a connection after [`Service::closed`].
     fn serve(&self, from: Caller, request: Request, reply: Reply);
@@ -225,6 +231,9 @@ pub(crate) struct Caller {
     pub(crate) connection: u64,
     /// The negotiated [wire version](crate::codec::WIRE).
     pub(crate) version: u16,
+    /// Set if the peer is turned away, and connected only to be examined. Its `connection` is not
+    /// unique then.
+    pub(crate) suspect: Option<SuspectId>,
 }
 
 /// The identity of an authenticated peer.

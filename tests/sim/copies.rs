@@ -1,6 +1,8 @@
 //! Processes that run on copies of the nodes' disks. Every host dials every other, so copies also
 //! reach each other, and the originals reach them.
 
+mod former_hosts;
+
 use std::time::Duration;
 
 use cluster::features::RELEASE_0_8;
@@ -23,6 +25,7 @@ const REJECTED: &str = "rejects this process";
 const ROLLED_BACK: &str = "rolled back";
 
 struct Scene {
+    seed: u64,
     world: World,
     users: Users,
 }
@@ -34,6 +37,10 @@ fn copy_of(node: usize) -> NodeId {
 
 fn client(host: &Host) -> Client {
     host.node().unwrap().1.client().clone()
+}
+
+fn is_ready(client: &Client) -> bool {
+    client.readiness() == Readiness::Ready
 }
 
 fn says(client: &Client, words: &str) -> bool {
@@ -67,7 +74,7 @@ fn play(configure: impl Fn(&mut World), script: impl AsyncFn(Scene)) {
             sleep(Duration::from_secs(10)).await;
             world.ready(FIRST, TIMEOUT).await.unwrap();
             let users = Users::new(world.clone(), Upstream::reliable(history));
-            script(Scene { world, users }).await;
+            script(Scene { seed, world, users }).await;
         });
     }
 }
@@ -98,7 +105,7 @@ impl Scene {
 
     /// For longer than a rejected process waits, every original is ready and no copy is.
     async fn stays_undisturbed(&self, copies: &[Host]) {
-        for _ in 0..160 {
+        for _ in 0..240 {
             self.world.ready(FIRST, Duration::ZERO).await.unwrap();
             assert!(copies.iter().all(|copy| client(copy).readiness() != Readiness::Ready));
             sleep(5 * STEP).await;
@@ -171,40 +178,28 @@ async fn start_copies_apart(scene: &Scene) -> Vec<Host> {
     }
 
     let copies = scene.start_copies(&[0, 1, 2]).await;
+    until("the copies serve", || copies.iter().all(|copy| is_ready(&client(copy)))).await;
     (1..FIRST).for_each(|node| scene.world.network.heal(copy_of(0), id(node)));
     copies
 }
 
+/// The originals cannot tell this from being the former hosts of a cluster that has moved on.
 #[test]
-fn copy_that_has_just_started_cannot_reject_the_originals() {
+fn originals_that_a_second_cluster_has_rejected_stay_fenced_once_it_is_gone() {
     play(
         |_| {},
         async |scene| {
             let copies = start_copies_apart(&scene).await;
-            sleep(Duration::from_secs(1)).await;
-            scene.world.network.heal(copy_of(1), id(2));
-            scene.world.network.heal(copy_of(2), id(1));
-
-            sleep(Duration::from_secs(2)).await;
-            assert!((1..FIRST).all(|node| !says(&scene.client(node), REJECTED)));
-            assert!(copies[1..].iter().all(|copy| says(&client(copy), REJECTED)));
-        },
-    );
-}
-
-#[test]
-fn originals_that_a_copy_has_rejected_return_once_it_is_gone() {
-    play(
-        |_| {},
-        async |scene| {
-            let copies = start_copies_apart(&scene).await;
-            let are_rejected = || (1..FIRST).all(|node| says(&scene.client(node), REJECTED));
-            until("the originals are rejected", are_rejected).await;
+            let all_say = |words| (1..FIRST).all(|node| says(&scene.client(node), words));
+            until("the originals are rejected", || all_say(REJECTED)).await;
 
             drop(copies);
-            let is_ready = |node| scene.client(node).readiness() == Readiness::Ready;
-            until("they serve", || (1..FIRST).all(is_ready)).await;
-            grant_keys(&scene.users, 1, "returned").await;
+            for node in 1..FIRST {
+                scene.kill(node).await;
+            }
+            scene.world.start_all().await;
+            sleep(Duration::from_secs(15)).await;
+            assert!(all_say(ROLLED_BACK));
         },
     );
 }

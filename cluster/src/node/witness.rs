@@ -12,14 +12,15 @@ use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
 
-use super::Inner;
+use super::{Inner, examination};
 use crate::clock;
-use crate::raft::{Fault, Integrity, IntegrityReport, Leadership, Replica};
+use crate::features::RELEASE_0_10;
+use crate::raft::{Fault, Integrity, IntegrityReport, Leadership, Replica, Standing};
 use crate::router::{Router, fetch_confirmation};
 use crate::runtime::metric_names;
 use crate::runtime::task;
 use crate::transport::rpc::Opcode;
-use crate::transport::{CallError, Reply, Request};
+use crate::transport::{CallError, Caller, Reply, Request};
 use crate::types::{NodeId, ShardId};
 
 /// Time between reports to a peer. A snapshot of a running node has witnesses after this long.
@@ -59,18 +60,31 @@ pub(super) fn obstacle(integrity: &Integrity, router: &Router) -> Option<String>
 pub(super) fn serve(
     integrity: Arc<Integrity>,
     router: Arc<Router>,
-    peer: NodeId,
+    from: Caller,
     body: Bytes,
     reply: Reply,
 ) {
-    let is_member = !peer.is_gateway() && !router.meta().borrow().removed.contains(&peer);
-    if !is_member || !integrity.is_accepted() {
+    let peer = from.node;
+    if peer.is_gateway() || router.meta().borrow().removed.contains(&peer) {
         return;
     }
+    // An outdated process may have connected before this node knew the feature version.
+    if from.suspect.is_some() || router.features.admit(from.version).is_err() {
+        return examination::serve(integrity, router, from, body, reply);
+    }
+    if !integrity.is_accepted() {
+        return;
+    }
+
+    let process = router.transport().processes().accepted(peer);
     task::spawn(async move {
-        if receive(&integrity, &router, peer, &body).await.is_some() {
-            reply.send(report(&integrity, &router, peer));
+        let Some(standing) = receive(&integrity, &router, peer, process, &body).await else {
+            return;
+        };
+        if standing == Standing::OnProbation {
+            sleep(examination::PACE).await;
         }
+        reply.send(report(&integrity, &router, peer));
     });
 }
 
@@ -134,20 +148,41 @@ async fn exchange(inner: &Inner, peer: NodeId) -> Result<(), CallError> {
 
     let body = report(integrity, router, peer);
     let request = Request { kind: Opcode::Witness.into(), shard: ShardId::NODE, body };
+    let process = inner.transport.processes().accepted(peer);
     let response = inner.transport.call(peer, request, REPORT_TIMEOUT).await?;
-    receive(integrity, router, peer, &response).await.ok_or(CallError::Lost)
+    receive(integrity, router, peer, process, &response).await.map(drop).ok_or(CallError::Lost)
 }
 
 fn report(integrity: &Integrity, router: &Router, peer: NodeId) -> Bytes {
     integrity.report(peer, &replicas(router)).encode(router.features.active()).into()
 }
 
-async fn receive(integrity: &Integrity, router: &Router, peer: NodeId, body: &[u8]) -> Option<()> {
+/// Takes a report from the `process` that this node has accepted for `peer`.
+async fn receive(
+    integrity: &Integrity,
+    router: &Router,
+    peer: NodeId,
+    process: Option<u64>,
+    body: &[u8],
+) -> Option<Standing> {
     let report = IntegrityReport::decode(body)
         .inspect_err(|error| tracing::warn!(peer = peer.0, %error, "invalid integrity report"))
         .ok()?;
+
+    let standing = integrity.standing(peer, &report, examination::could_take_part(router, peer));
+    // A report that has only been overtaken by a later one must not cost its sender the seat.
+    if standing != Standing::Behind {
+        // A fenced node may be a copy itself, so it rejects nobody.
+        let is_witnessed = standing == Standing::Current && !integrity.is_rolled_back();
+        router.transport().processes().set_witnessed(peer, process, is_witnessed);
+    }
+
     // A failed log is reported by its own task.
-    integrity.receive(peer, &report, &replicas(router)).await.ok()
+    integrity.receive(peer, &report, standing, &replicas(router)).await.ok()?;
+    if standing == Standing::OnProbation {
+        examination::check_for_fork(integrity, router, peer, &report).await;
+    }
+    Some(standing)
 }
 
 /// Points rolled-back replicas at `peer`, in the groups where a quorum has confirmed it as leader.
@@ -201,6 +236,8 @@ async fn watch_replicas(inner: &Inner) {
             integrity.accept_divergence();
         }
         integrity.review_announcements(&replicas(&inner.router));
+        let is_member = |peer| inner.router.is_member(peer) != Some(false);
+        inner.transport.processes().set_verified(integrity.review_absent(is_member));
 
         let (mut rolled_back, mut diverged) = (0_u32, 0_u32);
         for replica in replicas(&inner.router) {
@@ -227,6 +264,13 @@ async fn wait_for_witnesses(inner: &Inner, connect_grace: Duration) {
     integrity.accept_process();
 
     wait_for_peers(inner, connect_until, |peer| integrity.is_verified(peer)).await;
+    if inner.router.features.active() >= RELEASE_0_10 {
+        let state = inner.router.meta_state();
+        let is_expected =
+            |peer: &NodeId| *peer != inner.config.id && !state.healing().dead.contains(peer);
+        integrity
+            .note_absent(state.nodes.keys().copied().filter(is_expected), &replicas(&inner.router));
+    }
     integrity.open();
 }
 
@@ -266,6 +310,6 @@ async fn take_override(inner: &Inner, file: &'static str) -> bool {
     }
 }
 
-fn replicas(router: &Router) -> Vec<Replica> {
+pub(super) fn replicas(router: &Router) -> Vec<Replica> {
     router.groups().filter_map(|id| router.replica(id)).collect()
 }

@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use super::head::{Head, MetaHead, ShardMeta};
 use super::integrity::{
-    Ledger, LedgerWithDisputes, Report, ReportWithAnnouncements, ReportWithEvidence,
+    Ledger, LedgerWithDisputes, LedgerWithUnverified, Report, ReportWithAnnouncements,
+    ReportWithEvidence, ReportWithUnverified,
 };
 use super::snapshot::{ChunkHead, Finish};
 use super::wire::{self, WireLogId, WireVote};
@@ -65,6 +66,12 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<ReportWithEvidence, { codec::REPORT_WITH_EVIDENCE }>("report with evidence"),
         Format::of::<ReportWithAnnouncements, { codec::REPORT_WITH_ANNOUNCEMENTS }>(
             "report with announcements",
+        ),
+        Format::of::<LedgerWithUnverified, { codec::LEDGER_WITH_UNVERIFIED }>(
+            "ledger with an unverified start",
+        ),
+        Format::of::<ReportWithUnverified, { codec::REPORT_WITH_UNVERIFIED }>(
+            "report with an unverified start",
         ),
         Format::of::<PlainHead, { codec::META_SUMMARY_HEAD }>("meta head with summary"),
         Format::of::<OldProposal, { codec::META_PROPOSAL }>("meta proposal"),

@@ -8,6 +8,8 @@
 //! - `deferral` spares a slow disk the numbers that would protect nothing.
 //! - `gate` decides which Raft requests a replica may send and serve.
 //! - `rejoin` brings a rolled-back replica back.
+//! - `probation` keeps a rolled-back copy from fencing its original.
+//! - `forks` stops the originals if their copies have served as a second cluster.
 //! - `announced` protects the entries that a restarted follower may have answered for.
 //! - `divergence` finds replicas that disagree on committed state, which is what a rollback without
 //!   a witness leads to.
@@ -17,8 +19,10 @@ mod announced;
 mod deferral;
 mod dispute;
 mod divergence;
+mod forks;
 mod gate;
 mod ledger;
+mod probation;
 mod rejoin;
 mod report;
 
@@ -36,13 +40,14 @@ use self::divergence::Comparison;
 pub(super) use self::divergence::{Checksums, contradicts};
 pub(super) use self::gate::Gate;
 pub(super) use self::ledger::Ledger;
-#[cfg(feature = "testing")]
-pub(super) use self::ledger::LedgerWithDisputes;
 use self::ledger::Serials;
+#[cfg(feature = "testing")]
+pub(super) use self::ledger::{LedgerWithDisputes, LedgerWithUnverified};
+pub(crate) use self::probation::Standing;
 pub(crate) use self::report::Report;
 use self::report::{Evidence, GroupReport};
 #[cfg(feature = "testing")]
-pub(super) use self::report::{ReportWithAnnouncements, ReportWithEvidence};
+pub(super) use self::report::{ReportWithAnnouncements, ReportWithEvidence, ReportWithUnverified};
 use super::types::LogId;
 use super::{Replica, ReplicaStatus};
 use crate::clock;
@@ -99,6 +104,10 @@ struct State {
     /// The peers whose last report said that their records differ from a replica here.
     accusers: BTreeSet<(ShardId, NodeId)>,
     announcements: Announcements,
+    /// The shards in which this process has found a second cluster.
+    forks: BTreeSet<ShardId>,
+    /// The peers whose last report said that they have stopped a replica because of this node.
+    stopped: BTreeSet<(ShardId, NodeId)>,
 }
 
 /// The exchange with one peer since this process started.
@@ -110,6 +119,8 @@ struct Session {
     /// The peer has checked this directory and durably recorded this start, or is too old to.
     verified: bool,
     deferral: Option<Deferral>,
+    /// Since when the peer has been fenced and could have taken part.
+    on_probation_since: Option<Instant>,
 }
 
 impl Integrity {
@@ -137,6 +148,8 @@ impl Integrity {
             verdicts,
             accusers,
             announcements: Announcements::default(),
+            forks: BTreeSet::new(),
+            stopped: BTreeSet::new(),
         };
         Ok(Arc::new(Self { fencing: Mutex::default(), log, state: Mutex::new(state) }))
     }
@@ -163,43 +176,66 @@ impl Integrity {
         for replica in replicas {
             let (checksum, log) = replica.position.checksums.latest().unzip();
             let acknowledged = replica.acknowledged_by(peer).map(Into::into);
-            let diverged = replica.fault() == Some(Fault::Diverged(peer));
+            let diverged = self.has_diverged_from(peer, replica);
             groups.insert(replica.shard.0, GroupReport { acknowledged, checksum, diverged });
             let verdict = self.lock().verdicts.get(&replica.shard).and_then(|all| all.of(peer));
             evidence.extend(log.map(|log| (replica.shard.0, Evidence { log, verdict })));
             announced.extend(replica.announced_to(peer).map(|last| (replica.shard.0, last.into())));
         }
-        let serials = self.lock().sessions.get(&peer).map(|session| session.durable);
-        Report { serials: serials.unwrap_or_default(), groups, evidence, announced }
+
+        let has_granted_unverified = self.has_granted_unverified(replicas);
+        let serials = self.durable_serials(peer);
+        Report { serials, groups, evidence, announced, has_granted_unverified }
     }
 
-    /// Checks this node against a peer's report and durably advances their serial numbers.
+    /// Builds a report that fences the sender of `report`, unless that shows it to be fenced.
+    ///
+    /// Until then it gets no other report, because each one that it takes makes it issue a number. It would
+    /// overtake this witness that way, and look like the original at its next start.
+    pub(crate) fn fence_for(&self, peer: NodeId, report: &Report) -> Option<Report> {
+        let serials = self.durable_serials(peer);
+        let is_fenced = serials.is_raised(report.serials.issued);
+        (!is_fenced).then(|| Report { serials: serials.exhausted(), ..Report::default() })
+    }
+
+    fn durable_serials(&self, peer: NodeId) -> Serials {
+        self.lock().sessions.get(&peer).map(|session| session.durable).unwrap_or_default()
+    }
+
+    /// Checks this node against a peer's report and durably advances their serial numbers. A peer
+    /// of any `standing` is a witness, but only a current one has its number and its state count.
     pub(crate) async fn receive(
         &self,
         peer: NodeId,
         report: &Report,
+        standing: Standing,
         replicas: &[Replica],
     ) -> io::Result<()> {
         self.note_announcements(peer, report);
 
+        let mut serials = report.serials;
+        if standing == Standing::Current {
+            replicas.iter().for_each(|replica| self.compare(replica, peer, report));
+        } else {
+            serials.issued = 0;
+        }
+
         let mut lost_entries = false;
         for replica in replicas {
-            self.compare(replica, peer, report);
             let Some(group) = report.groups.get(&replica.shard.0) else { continue };
             // A leader keeps reporting lost entries until it has sent them again.
             if !self.is_verified(peer) && Fault::allows_raft(replica.fault()) {
                 lost_entries |= replica.has_lost(group.acknowledged.map(Into::into)).await?;
             }
         }
-        let witnessed = report.serials.witnessed;
         {
             let _one_at_a_time = self.fencing.lock().expect("no holder panics");
-            if lost_entries || self.lock().ledger.has_forgotten(peer, witnessed) {
-                self.fence(peer, witnessed);
+            if lost_entries || self.lock().ledger.has_forgotten(peer, serials.witnessed) {
+                self.fence(serials.witnessed);
+                tracing::error!(witness = peer.0, "{}", Fault::RolledBack);
             }
         }
-        self.store_serials(peer, report.serials, replicas.iter().map(Replica::status).collect())
-            .await
+        self.store_serials(peer, serials, replicas.iter().map(Replica::status).collect()).await
     }
 
     /// Durably stores the numbers `received` from `peer`, and issues the next unless that is
@@ -251,7 +287,17 @@ impl Integrity {
         let (group, evidence) = (report.groups.get(&shard.0), report.evidence.get(&shard.0));
         let theirs = group.and_then(|group| group.checksum);
         let comparison = theirs.and_then(|it| checksums.compare(it, evidence.map(|it| it.log)));
-        if group.is_some_and(|group| group.diverged) || comparison == Some(Comparison::Forked) {
+
+        // Two stopped replicas name each other, and the operator overrides them one after the
+        // other. So only the first report of a stop counts.
+        let has_just_stopped = match group.is_some_and(|group| group.diverged) {
+            true => self.lock().stopped.insert((shard, peer)),
+            false => {
+                self.lock().stopped.remove(&(shard, peer));
+                false
+            }
+        };
+        if has_just_stopped || comparison == Some(Comparison::Forked) {
             return replica.gate.diverge(peer);
         }
         let (own, voter_sets) = (replica.node(), replica.progress().voter_sets);
@@ -299,7 +345,7 @@ impl Integrity {
     }
 
     /// Fences every group, even those without a replica here: the metadata was rolled back too.
-    fn fence(&self, witness: NodeId, witnessed: u64) {
+    fn fence(&self, witnessed: u64) {
         #[cfg(feature = "testing")]
         assert!(
             crate::testing::simulation::Machine::current().is_none_or(|it| it.is_rolled_back()),
@@ -311,7 +357,11 @@ impl Integrity {
             state.targets.clear();
         });
         metrics::counter!(metric_names::ROLLBACKS).increment(1);
-        tracing::error!(witness = witness.0, "{}", Fault::RolledBack);
+    }
+
+    /// Whether this node was fenced, and has not even caught up with the metadata since.
+    pub(crate) fn is_rolled_back(&self) -> bool {
+        self.lock().ledger.rolled_back.contains(&ShardId::META.0)
     }
 
     /// Notes that `peer` runs a release without reports. Returns `false`, and excludes the peer, if
@@ -338,8 +388,18 @@ impl Integrity {
         self.lock().is_accepted
     }
 
-    /// Returns to the state after a start, because another process may have acted as this node.
+    /// Fences the data directory and returns to the state after a start, because a peer has
+    /// rejected this process in favour of another.
     pub(crate) fn start_over(&self) {
+        let is_fenced = {
+            let State { ledger, shards, targets, .. } = &*self.lock();
+            let mut groups = (0..*shards).chain([ShardId::META.0]);
+            targets.is_empty() && groups.all(|group| ledger.rolled_back.contains(&group))
+        };
+        if !is_fenced {
+            self.fence(0);
+        }
+
         let mut state = self.lock();
         state.is_accepted = false;
         state.open = false;
@@ -374,6 +434,7 @@ impl Integrity {
             state.ledger.diverged.clear();
             state.ledger.disputed.clear();
             state.verdicts.clear();
+            state.forks.clear();
         });
     }
 

@@ -129,6 +129,12 @@ impl Router {
         self.eligibilities.of(self.transport.connected(), Eligibility::Fit)
     }
 
+    /// Whether `peer` recently reported that none of its replicas is fenced.
+    pub(crate) fn has_sound_replicas(&self, peer: NodeId) -> bool {
+        let has_reported = |eligibility| !self.eligibilities.of(vec![peer], eligibility).is_empty();
+        has_reported(Eligibility::Fit) || has_reported(Eligibility::DiskFull)
+    }
+
     /// Polls `node` for its current eligibility.
     pub(crate) async fn is_fit_now(&self, node: NodeId) -> bool {
         fetch_confirmation(&*self.transport, node)

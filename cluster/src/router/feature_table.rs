@@ -155,7 +155,8 @@ mod tests {
             table.lock().reports.insert(NodeId(2), report);
             assert_eq!(status().common(), supported.min(gateways));
         }
-        table.observe(Caller { node: NodeId::of_gateway(7), connection: 1, version: BASELINE });
+        let node = NodeId::of_gateway(7);
+        table.observe(Caller { node, connection: 1, version: BASELINE, suspect: None });
         assert_eq!(status().waiting_for(), ["gateways"]);
     }
 

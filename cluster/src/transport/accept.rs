@@ -77,6 +77,12 @@ async fn welcome(
         Err(error) => return local.report(error, from, None),
     };
     drop(place);
+    if let Some(suspect) = stream.suspect() {
+        // Slots of its own keep it from replacing the connections of the accepted process.
+        let mut slot = ConnectionSlot::take(&Arc::default(), peer, local).await;
+        slot.caller.suspect = Some(suspect);
+        return serve(stream, &slot).await;
+    }
     local.refusals.admitted(peer.node);
 
     if peer.lane == Lane::Data {
@@ -132,6 +138,10 @@ impl Service for Acceptor {
         Err(format!(
             "limit of {GATEWAYS_MAX} gateways per node reached; stop some or run gateways in nodes"
         ))
+    }
+
+    fn is_outdated(&self, hello: &PeerHello) -> bool {
+        self.service.is_outdated(hello)
     }
 
     fn serve(&self, from: Caller, request: Request, reply: Reply) {
@@ -301,7 +311,7 @@ impl ConnectionSlot {
         let connection = slots.last_connection.fetch_add(1, Ordering::Relaxed) + 1;
         let (left_sender, left) = oneshot::channel();
         let mut slot = Self {
-            caller: Caller { node, connection, version },
+            caller: Caller { node, connection, version, suspect: None },
             lane,
             inbound: Arc::default(),
             leave: Arc::default(),

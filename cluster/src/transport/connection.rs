@@ -18,7 +18,7 @@ use tokio_rustls::rustls::ConnectionCommon;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::handshake::HandshakeError;
-use super::processes::Seat;
+use super::processes::{Seat, SuspectId};
 use crate::config::PeerTls;
 use crate::types::address::Address;
 
@@ -133,6 +133,11 @@ impl Connection {
             Some(seat) => seat.revoked().await,
             None => std::future::pending().await,
         }
+    }
+
+    /// The peer, if this connection serves only to examine it.
+    pub(super) fn suspect(&self) -> Option<SuspectId> {
+        self.seat.as_ref()?.suspect()
     }
 
     /// Sets how many more bytes may be written, and returns whether the writer had run out.

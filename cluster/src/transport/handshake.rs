@@ -18,7 +18,8 @@
 //! session. The acceptor seals nothing until the dialer has authenticated, so connecting to the
 //! port yields no material for guessing the secret offline.
 //!
-//! Authenticated peers exchange verdicts, which carry any rejection reason for the operator.
+//! Authenticated peers exchange verdicts, which carry any rejection reason for the operator. A
+//! dialer never waits for the acceptor's verdict, so the acceptor may read the dialer's first.
 //! Message sizes are bounded, and the handshake must finish within [`TIMEOUT`]. Its format is
 //! frozen; the negotiated version applies only to what follows.
 
@@ -39,7 +40,7 @@ use self::exchange::Exchange;
 use self::message::{Hello, Opening, Verdict, Versions};
 use self::seal::{ClusterKey, Role};
 use super::connection::Session;
-use super::processes::{Meeting, Processes};
+use super::processes::{Meeting, Objection, Processes};
 use super::{Lane, PeerHello, Refusal, Service};
 use crate::clock::{ClockGuard, PingRound};
 use crate::codec;
@@ -63,6 +64,13 @@ pub(super) struct Identity {
     shards: AtomicU16,
     instance: [u8; 16],
     pub(super) processes: Arc<Processes>,
+}
+
+/// A peer that belongs to this cluster.
+struct Admitted {
+    hello: PeerHello,
+    /// See [`Meeting::outdated`].
+    outdated: Option<String>,
 }
 
 /// A failed handshake.
@@ -210,14 +218,14 @@ impl Identity {
         mut exchange: Exchange<'_, S>,
         peer: NodeId,
         [own, theirs]: [Hello; 2],
-        admitted: Result<PeerHello, String>,
+        admitted: Result<Admitted, String>,
     ) -> Result<PeerHello, HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Session + Unpin,
     {
         let refused = |by_us, reason| HandshakeError::Refused(Refusal { peer, by_us, reason });
-        let hello = match admitted {
-            Ok(hello) => hello,
+        let Admitted { hello, outdated } = match admitted {
+            Ok(admitted) => admitted,
             Err(reason) => {
                 drop(exchange.trade_verdicts(&Verdict::Refused(reason.clone())).await);
                 return Err(refused(true, reason));
@@ -225,17 +233,40 @@ impl Identity {
         };
 
         let source = exchange.stream.source();
-        let meeting = Meeting { own: own.process, peer, theirs: theirs.process, source };
+        let meeting = Meeting { own: own.process, peer, theirs: theirs.process, source, outdated };
         let judged = self.processes.judge(&meeting).await;
-        let verdict = judged.clone().map_or_else(Verdict::Objected, |_| Verdict::Admitted);
-        let objection = match exchange.trade_verdicts(&verdict).await? {
+
+        let is_acceptor = matches!(exchange.role, Role::Acceptor);
+        let examination = self.processes.examination(&meeting, &judged).filter(|_| is_acceptor);
+        let mut received = None;
+        if let Some(seat) = examination {
+            match exchange.receive_verdict().await? {
+                Verdict::Admitted => {
+                    exchange.say_verdict(&Verdict::Admitted).await?;
+                    exchange.stream.occupy(seat);
+                    return Ok(hello);
+                }
+                verdict => received = Some(verdict),
+            }
+        }
+
+        let objection = self.processes.objection(&meeting, &judged);
+        exchange.say_verdict(&objection.map_or(Verdict::Admitted, Verdict::Objected)).await?;
+        let received = match received {
+            Some(verdict) => verdict,
+            None => exchange.receive_verdict().await?,
+        };
+        let objection = match received {
             Verdict::Admitted => None,
             Verdict::Objected(objection) => Some(objection),
             Verdict::Refused(reason) => return Err(refused(false, reason)),
         };
 
-        let seat = self.processes.conclude(&meeting, judged, objection);
-        exchange.stream.occupy(seat.ok_or(HandshakeError::Duplicate)?);
+        let error = match &judged {
+            Err(Objection::Outdated(reason)) => refused(true, reason.clone()),
+            _ => HandshakeError::Duplicate,
+        };
+        exchange.stream.occupy(self.processes.conclude(&meeting, judged, objection).ok_or(error)?);
         Ok(hello)
     }
 
@@ -317,9 +348,14 @@ fn called(id: NodeId) -> String {
 }
 
 /// Runs the service's admission check.
-fn admitted(peer: PeerHello, service: &dyn Service) -> Result<PeerHello, String> {
-    service.admit(&peer)?;
-    Ok(peer)
+fn admitted(hello: PeerHello, service: &dyn Service) -> Result<Admitted, String> {
+    match service.admit(&hello) {
+        Ok(()) => Ok(Admitted { hello, outdated: None }),
+        Err(reason) if service.is_outdated(&hello) => {
+            Ok(Admitted { hello, outdated: Some(reason) })
+        }
+        Err(reason) => Err(reason),
+    }
 }
 
 fn spurned(error: HandshakeError) -> HandshakeError {

@@ -2,13 +2,17 @@
 //!
 //! A copy of a data directory has the identity of its original, so each process also draws an ID
 //! of its own, and presents it in the handshake. Nobody knows which of two processes is the
-//! original. A node therefore keeps the one that it has, for as long as that one answers.
+//! original. A node therefore keeps the one whose serial numbers it has witnessed, for as long as
+//! that one answers. It turns any other away, after it has [examined](suspects) and fenced it.
 //!
 //! A process that any peer rejects closes all of its connections, which stops its votes, its claims
-//! and its background work. It keeps shaking hands, and returns once its peers have lost the other
-//! process. `node::witness` then checks it for a rollback, as it does after a restart.
+//! and its background work. `node::witness` also fences its data directory, so that a restart
+//! changes nothing. It keeps shaking hands, and returns once its peers have lost the other process.
+//!
+//! `protocol/tests/copies_model` compares this rule with those of 0.8.0 and 0.9.0.
 
 mod seat;
+mod suspects;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -19,6 +23,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 pub(super) use self::seat::Seat;
+pub(crate) use self::suspects::SuspectId;
+use self::suspects::Suspects;
 use crate::runtime::metric_names::REFUSED;
 use crate::runtime::random;
 use crate::timings::{POLL_INTERVAL, ms};
@@ -38,11 +44,11 @@ const _: () = assert!(
 );
 
 /// How long a node must have been silent before a rejected process may return in its place. The
-/// accepted process can restart meanwhile, and so can its peers.
+/// accepted process can restart meanwhile.
 const VACANCY: Duration = Duration::from_secs(5);
 
-/// By this age, a copy has been rejected by any original that it reaches.
-const SETTLED: Duration = Duration::from_secs(5);
+/// A century, so that it outweighs any real difference in uptime. See [`Process::seniority`].
+const RANK: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 /// A running process repeats its handshake several times within this period.
 const RECENT: Duration = Duration::from_secs(4);
@@ -54,7 +60,10 @@ const DUPLICATES_MAX: usize = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Process {
     pub(super) id: u64,
-    pub(super) uptime: Duration,
+    /// Of two processes that reject each other, the senior one stays. In 0.9.0 this is the uptime.
+    /// Later releases add one [`RANK`], because a former host may have missed an upgrade, and
+    /// another once all peers have verified the process, which copies seldom achieve.
+    pub(super) seniority: Duration,
     pub(super) is_rejected: bool,
     pub(super) listener: SocketAddr,
 }
@@ -66,6 +75,8 @@ pub(super) struct Meeting {
     pub(super) theirs: Option<Process>,
     /// Where the peer's packets come from.
     pub(super) source: Option<IpAddr>,
+    /// If the peer is a member whose release is too old for the cluster: the reason and the remedy.
+    pub(super) outdated: Option<String>,
 }
 
 /// Why a handshake between two valid members opens no connection.
@@ -73,7 +84,9 @@ pub(super) struct Meeting {
 pub(super) enum Objection {
     /// Another process has the peer's node ID. The text tells the peer's operator.
     Duplicate(String),
-    /// There is no such process, but one side was rejected earlier and has yet to return.
+    /// The peer's release is too old. It receives this as a `Duplicate`, and so withdraws.
+    Outdated(String),
+    /// One side was rejected earlier and has yet to return, or the peer has yet to be examined.
     NotYet,
 }
 
@@ -107,9 +120,8 @@ struct State {
     others: Seat,
     /// The peers that reject this process.
     rejections: BTreeMap<NodeId, Rejection>,
-    /// Whether the first of them had started after this process, and so may be a copy itself. This
-    /// process then needs nobody's word to return once they have gone.
-    was_senior: bool,
+    is_verified: bool,
+    suspects: Suspects,
     duplicates: BTreeMap<Duplicate, Instant>,
 }
 
@@ -117,6 +129,8 @@ struct Accepted {
     id: Option<u64>,
     address: String,
     seat: Seat,
+    /// Whether its serial numbers count. Otherwise any other process may take its seat.
+    is_witnessed: bool,
 }
 
 struct Rejection {
@@ -128,14 +142,15 @@ struct Rejection {
 
 impl Process {
     /// Whether this process ignores a rejection by `peer`. Copies can accept each other, and then
-    /// reject the originals. Of two processes that reject each other, the older one stays.
+    /// reject the originals.
     fn prevails_over(self, peer: Self, is_mutual: bool) -> bool {
-        let is_premature = peer.uptime < SETTLED && self.is_senior_to(peer) && !self.is_rejected;
-        peer.is_rejected || is_premature || (is_mutual && self.uptime > peer.uptime)
+        peer.is_rejected || (is_mutual && self.seniority > peer.seniority)
     }
+}
 
-    fn is_senior_to(self, peer: Self) -> bool {
-        self.uptime >= peer.uptime + SETTLED
+impl Objection {
+    fn is_rejection(&self) -> bool {
+        *self != Self::NotYet
     }
 }
 
@@ -157,6 +172,26 @@ impl Meeting {
     }
 }
 
+impl State {
+    /// Accepts the peer's process, in place of any other.
+    fn seat(&mut self, meeting: &Meeting, since: Instant) -> Seat {
+        let mut is_witnessed = false;
+        if let Some(former) = self.accepted.get(&meeting.peer) {
+            if former.id == meeting.id() && former.seat.is_taken() {
+                return former.seat.clone();
+            }
+            former.seat.revoke();
+            is_witnessed = former.is_witnessed && former.id.is_some() && former.id == meeting.id();
+        }
+
+        let seat = Seat::new(since);
+        let address = meeting.address();
+        let accepted = Accepted { id: meeting.id(), address, seat: seat.clone(), is_witnessed };
+        self.accepted.insert(meeting.peer, accepted);
+        seat
+    }
+}
+
 impl Processes {
     pub(super) fn new(node: NodeId, listener: Option<SocketAddr>) -> Self {
         let started = Instant::now();
@@ -164,7 +199,8 @@ impl Processes {
             accepted: BTreeMap::new(),
             others: Seat::new(started),
             rejections: BTreeMap::new(),
-            was_senior: false,
+            is_verified: false,
+            suspects: Suspects::default(),
             duplicates: BTreeMap::new(),
         };
         Self {
@@ -206,16 +242,42 @@ impl Processes {
         recent.map(|(duplicate, _)| duplicate.clone()).collect()
     }
 
+    /// The ID of the process that this node accepts for `peer`, if it has presented one.
+    pub(crate) fn accepted(&self, peer: NodeId) -> Option<u64> {
+        self.lock().accepted.get(&peer)?.id
+    }
+
+    /// Sets whether the serial numbers of `peer` count, unless `process` has lost its seat.
+    pub(crate) fn set_witnessed(&self, peer: NodeId, process: Option<u64>, is_witnessed: bool) {
+        if let Some(accepted) = self.lock().accepted.get_mut(&peer)
+            && accepted.id == process
+        {
+            accepted.is_witnessed = is_witnessed;
+        }
+    }
+
+    /// Sets whether all peers have verified this process's data directory.
+    pub(crate) fn set_verified(&self, is_verified: bool) {
+        self.lock().is_verified = is_verified;
+    }
+
+    /// Closes the connections of an examined process. Its next handshake is rejected.
+    pub(crate) fn conclude_examination(&self, suspect: SuspectId) {
+        self.lock().suspects.conclude(suspect);
+    }
+
     /// Makes [`Self::awaits_verdict`] true until the result is dropped.
     pub(super) fn await_verdict(&self) -> Arc<()> {
         self.undecided.clone()
     }
 
     pub(super) fn introduce(&self) -> Option<Process> {
+        let state = self.lock();
+        let ranks = 1 + u32::from(state.is_verified);
         Some(Process {
             id: self.id,
-            uptime: self.started.elapsed(),
-            is_rejected: self.is_rejected(),
+            seniority: self.started.elapsed() + ranks * RANK,
+            is_rejected: !state.rejections.is_empty(),
             listener: self.listener?,
         })
     }
@@ -250,48 +312,40 @@ impl Processes {
             return Some(Ok(state.others.clone()));
         }
 
-        if let Some(Accepted { id, seat, .. }) = state.accepted.get(&meeting.peer)
-            && seat.is_taken()
-        {
-            if *id == meeting.id() {
-                return Some(Ok(seat.clone()));
-            }
-            if seat.heard_at() > began + IN_TRANSIT {
-                return Some(Err(self.reject(&mut state, meeting)));
+        let accepted = state.accepted.get(&meeting.peer);
+        let rival = accepted.filter(|it| it.id != meeting.id() && it.seat.is_taken());
+        if let Some(rival) = rival {
+            if rival.is_witnessed && rival.seat.heard_at() > began + IN_TRANSIT {
+                let address = rival.address.clone();
+                return Some(Err(self.reject(&mut state, meeting, address)));
             }
             if may_wait {
                 return None;
             }
-            seat.revoke();
         }
-
-        let seat = Seat::new(began);
-        let accepted =
-            Accepted { id: meeting.id(), address: meeting.address(), seat: seat.clone() };
-        state.accepted.insert(meeting.peer, accepted);
-        Some(Ok(seat))
+        if let Some(reason) = &meeting.outdated {
+            return Some(Err(Objection::Outdated(reason.clone())));
+        }
+        Some(Ok(state.seat(meeting, began)))
     }
 
     /// Tells a rejected process whether this node would accept it now.
     fn judge_return(&self, state: &mut State, meeting: &Meeting) -> Objection {
-        let is_vacant = match state.accepted.get(&meeting.peer) {
-            Some(it) => it.id == meeting.id() || it.seat.heard_at().elapsed() >= VACANCY,
-            None => self.listener.is_none() || self.started.elapsed() >= VACANCY,
-        };
-        if is_vacant { Objection::NotYet } else { self.reject(state, meeting) }
+        let accepted = state.accepted.get(&meeting.peer);
+        let rival =
+            accepted.filter(|it| it.id != meeting.id() && it.seat.heard_at().elapsed() < VACANCY);
+        match (rival.map(|rival| rival.address.clone()), &meeting.outdated) {
+            (Some(address), _) => self.reject(state, meeting, address),
+            (None, Some(reason)) => Objection::Outdated(reason.clone()),
+            (None, None) => Objection::NotYet,
+        }
     }
 
-    fn reject(&self, state: &mut State, meeting: &Meeting) -> Objection {
+    /// Rejects the peer in favour of the process at the address `accepted`.
+    fn reject(&self, state: &mut State, meeting: &Meeting, accepted: String) -> Objection {
         metrics::counter!(REFUSED, "by" => "us").increment(1);
         let own = self.node;
         let node = meeting.peer;
-        let Some(accepted) = state.accepted.get(&node).map(|it| it.address.clone()) else {
-            return Objection::Duplicate(format!(
-                "node {own} has just started, and waits for the other process that runs as node \
-                 {node}"
-            ));
-        };
-
         let reason = format!(
             "node {own} rejects this process, because another one runs as node {node} at \
              {accepted}. One of the two has a copy of the data directory; stop that one"
@@ -312,37 +366,59 @@ impl Processes {
         Objection::Duplicate(reason)
     }
 
+    /// The seat on which an acceptor can examine a peer that it has `judged` badly, if it has yet
+    /// to. That takes a peer which admits this process.
+    pub(super) fn examination(
+        &self,
+        meeting: &Meeting,
+        judged: &Result<Seat, Objection>,
+    ) -> Option<Seat> {
+        let mut state = self.lock();
+        let is_suspect = judged.as_ref().is_err_and(Objection::is_rejection);
+        (is_suspect && state.rejections.is_empty()).then(|| state.suspects.meet(meeting).seat())?
+    }
+
+    /// What to tell a peer that this node has `judged`.
+    pub(super) fn objection(
+        &self,
+        meeting: &Meeting,
+        judged: &Result<Seat, Objection>,
+    ) -> Option<Objection> {
+        let objection = judged.as_ref().err()?;
+        let is_spared = objection.is_rejection() && self.lock().suspects.meet(meeting).is_spared();
+        Some(if is_spared { Objection::NotYet } else { objection.clone() })
+    }
+
     /// Acts on the peer's `objection`. Returns the seat for a connection if neither side has any.
     pub(super) fn conclude(
         &self,
         meeting: &Meeting,
-        verdict: Result<Seat, Objection>,
+        judged: Result<Seat, Objection>,
         objection: Option<Objection>,
     ) -> Option<Seat> {
         if meeting.own.is_some_and(|own| own.is_rejected) {
             self.lift_rejections(meeting.theirs.filter(|_| objection == Some(Objection::NotYet)));
         }
 
-        let Some(objection) = objection else { return verdict.ok() };
+        let Some(objection) = objection else { return judged.ok() };
         let (own, theirs) = meeting.own.zip(meeting.theirs)?;
-        let is_mutual = matches!(verdict, Err(Objection::Duplicate(_)));
+        let is_mutual = judged.is_err_and(|objection| objection.is_rejection());
         if let Objection::Duplicate(reason) = objection
             && !own.prevails_over(theirs, is_mutual)
         {
-            let rejection = Rejection { by: theirs.id, at: Instant::now(), reason };
-            self.withdraw(meeting.peer, rejection, own.is_senior_to(theirs));
+            self.withdraw(meeting.peer, Rejection { by: theirs.id, at: Instant::now(), reason });
         }
         None
     }
 
-    fn withdraw(&self, peer: NodeId, rejection: Rejection, is_senior: bool) {
+    fn withdraw(&self, peer: NodeId, rejection: Rejection) {
         metrics::counter!(REFUSED, "by" => "peer").increment(1);
         let mut state = self.lock();
         if state.rejections.is_empty() {
             tracing::error!("{}", rejection.reason);
-            state.was_senior = is_senior;
             state.accepted.values().for_each(|accepted| accepted.seat.revoke());
             state.others.revoke();
+            state.suspects.clear();
         }
         state.rejections.insert(peer, rejection);
     }
@@ -352,7 +428,7 @@ impl Processes {
     fn lift_rejections(&self, welcoming: Option<Process>) {
         let mut state = self.lock();
         let was_rejected = !state.rejections.is_empty();
-        let may_expire = state.was_senior || welcoming.is_some_and(|peer| !peer.is_rejected);
+        let may_expire = welcoming.is_some_and(|peer| !peer.is_rejected);
         state.rejections.retain(|_, rejection| {
             let has_expired = may_expire && rejection.at.elapsed() >= RECENT;
             !has_expired && welcoming.is_none_or(|peer| peer.id != rejection.by)

@@ -130,6 +130,7 @@ impl Gate {
             self.integrity.update(|state| {
                 if state.targets.remove(&self.shard).is_some() {
                     state.ledger.rolled_back.remove(&self.shard.0);
+                    state.ledger.unverified = None;
                 }
             });
             tracing::info!(shard = self.shard.0, "replica caught up after the rollback");

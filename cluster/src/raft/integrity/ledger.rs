@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Fault;
 use super::dispute::Dispute;
+use super::forks::UnverifiedStart;
 use crate::codec::{self, CodecError};
 #[cfg(feature = "testing")]
 use crate::runtime::failpoint::{Bug, is_planted};
@@ -28,6 +29,19 @@ pub(super) struct Serials {
     pub(super) witnessed: u64,
 }
 
+impl Serials {
+    /// Whether the peer has been fenced between the witnessed number and one that it has `issued`.
+    pub(super) fn is_raised(self, issued: u64) -> bool {
+        issued / JUMP > self.witnessed / JUMP
+    }
+
+    /// The same, as if the peer had issued every number up to its next jump. That fences any of its
+    /// processes whose numbers are not raised, and raises them no further than any rollback would.
+    pub(super) fn exhausted(self) -> Self {
+        Self { witnessed: self.witnessed | (JUMP - 1), ..self }
+    }
+}
+
 /// The durable part of a node's integrity state.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(in crate::raft) struct Ledger {
@@ -42,32 +56,55 @@ pub(in crate::raft) struct Ledger {
     /// The groups in which no majority has confirmed this node's records since they were disputed.
     #[serde(skip)]
     pub(super) disputed: BTreeMap<u16, Dispute>,
+    /// Set only from feature version 15.
+    #[serde(skip)]
+    pub(super) unverified: Option<UnverifiedStart>,
 }
 
 /// The format of a ledger that has disputes.
 #[derive(Serialize, Deserialize)]
 pub(in crate::raft) struct LedgerWithDisputes<L = Ledger>(L, BTreeMap<u16, Dispute>);
 
+/// The format of a ledger that has an unverified start.
+#[derive(Serialize, Deserialize)]
+pub(in crate::raft) struct LedgerWithUnverified<L = Ledger>(LedgerWithDisputes<L>, UnverifiedStart);
+
 impl Ledger {
     pub(super) fn encode(&self) -> Vec<u8> {
-        if self.disputed.is_empty() {
-            return codec::encode(codec::INTEGRITY_LEDGER, self);
+        let with_disputes = || LedgerWithDisputes(self, self.disputed.clone());
+        match self.unverified.clone() {
+            Some(start) => {
+                let ledger = LedgerWithUnverified(with_disputes(), start);
+                codec::encode(codec::LEDGER_WITH_UNVERIFIED, &ledger)
+            }
+            None if self.disputed.is_empty() => codec::encode(codec::INTEGRITY_LEDGER, self),
+            None => codec::encode(codec::LEDGER_WITH_DISPUTES, &with_disputes()),
         }
-        codec::encode(codec::LEDGER_WITH_DISPUTES, &LedgerWithDisputes(self, self.disputed.clone()))
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        if codec::version_of(bytes) == Some(codec::INTEGRITY_LEDGER) {
-            return codec::decode(codec::INTEGRITY_LEDGER, bytes);
+        match codec::version_of(bytes) {
+            Some(codec::INTEGRITY_LEDGER) => codec::decode(codec::INTEGRITY_LEDGER, bytes),
+            Some(codec::LEDGER_WITH_DISPUTES) => {
+                let LedgerWithDisputes(ledger, disputed) =
+                    codec::decode(codec::LEDGER_WITH_DISPUTES, bytes)?;
+                Ok(Self { disputed, ..ledger })
+            }
+            _ => {
+                let LedgerWithUnverified(LedgerWithDisputes(ledger, disputed), start) =
+                    codec::decode(codec::LEDGER_WITH_UNVERIFIED, bytes)?;
+                Ok(Self { disputed, unverified: Some(start), ..ledger })
+            }
         }
-        let LedgerWithDisputes(ledger, disputed) =
-            codec::decode(codec::LEDGER_WITH_DISPUTES, bytes)?;
-        Ok(Self { disputed, ..ledger })
+    }
+
+    pub(super) fn serials(&self, peer: NodeId) -> Serials {
+        self.peers.get(&peer).copied().unwrap_or_default()
     }
 
     /// Whether `peer` has witnessed a number that this directory did not issue.
     pub(super) fn has_forgotten(&self, peer: NodeId, witnessed: u64) -> bool {
-        witnessed > self.peers.get(&peer).map_or(0, |serials| serials.issued).max(self.floor)
+        witnessed > self.serials(peer).issued.max(self.floor)
     }
 
     /// Stores the number `received` from `peer` and issues the next one to it.

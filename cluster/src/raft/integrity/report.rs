@@ -8,11 +8,11 @@ use super::dispute::Verdict;
 use super::divergence::{Checksum, LogChecksum};
 use super::ledger::Serials;
 use crate::codec::{self, CodecError};
-use crate::features::{RELEASE_0_8, REPLICA_DISPUTES};
+use crate::features::{RELEASE_0_8, RELEASE_0_10, REPLICA_DISPUTES};
 use crate::raft::wire::WireLogId;
 
 /// One node's report to another.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// The sender's durable serial numbers for the receiver.
     pub(super) serials: Serials,
@@ -24,6 +24,10 @@ pub(crate) struct Report {
     /// Empty before feature version [`RELEASE_0_8`].
     #[serde(skip)]
     pub(super) announced: BTreeMap<u16, WireLogId>,
+    /// Whether the sender is fenced, and has granted keys since an [unverified start](super::forks).
+    /// False before feature version [`RELEASE_0_10`].
+    #[serde(skip)]
+    pub(super) has_granted_unverified: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -56,6 +60,10 @@ pub(in crate::raft) struct ReportWithAnnouncements<R = Report>(
     BTreeMap<u16, WireLogId>,
 );
 
+/// The format from feature version [`RELEASE_0_10`].
+#[derive(Serialize, Deserialize)]
+pub(in crate::raft) struct ReportWithUnverified<R = Report>(ReportWithAnnouncements<R>, bool);
+
 impl Report {
     /// Encodes the report for the active feature version.
     pub(crate) fn encode(&self, features: u16) -> Vec<u8> {
@@ -69,7 +77,12 @@ impl Report {
         }
 
         let report = ReportWithAnnouncements(report, self.announced.clone());
-        codec::encode(codec::REPORT_WITH_ANNOUNCEMENTS, &report)
+        if features < RELEASE_0_10 {
+            return codec::encode(codec::REPORT_WITH_ANNOUNCEMENTS, &report);
+        }
+
+        let report = ReportWithUnverified(report, self.has_granted_unverified);
+        codec::encode(codec::REPORT_WITH_UNVERIFIED, &report)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
@@ -80,10 +93,17 @@ impl Report {
                     codec::decode(codec::REPORT_WITH_EVIDENCE, bytes)?;
                 Ok(Self { evidence, ..report })
             }
-            _ => {
+            Some(codec::REPORT_WITH_ANNOUNCEMENTS) => {
                 let ReportWithAnnouncements(ReportWithEvidence(report, evidence), announced) =
                     codec::decode(codec::REPORT_WITH_ANNOUNCEMENTS, bytes)?;
                 Ok(Self { evidence, announced, ..report })
+            }
+            _ => {
+                let ReportWithUnverified(report, has_granted_unverified) =
+                    codec::decode(codec::REPORT_WITH_UNVERIFIED, bytes)?;
+                let ReportWithAnnouncements(ReportWithEvidence(report, evidence), announced) =
+                    report;
+                Ok(Self { evidence, announced, has_granted_unverified, ..report })
             }
         }
     }

@@ -42,7 +42,8 @@ impl TestNode {
     }
 
     async fn send(&self, to: &Self) {
-        to.integrity.receive(self.id, &self.integrity.report(to.id, &[]), &[]).await.unwrap();
+        let report = self.integrity.report(to.id, &[]);
+        to.integrity.receive(self.id, &report, Standing::Current, &[]).await.unwrap();
         // The speed of the test's own disk must not matter.
         to.integrity.lock().sessions.get_mut(&self.id).unwrap().deferral = None;
     }
@@ -161,7 +162,7 @@ async fn a_rolled_back_replica_follows_only_a_leader_confirmed_without_it() {
     node.meet(&peer).await;
     let (gate, before) = (node.gate(), clock::now());
     let follows = || [4, 5, 6].map(|term| gate.may_follow(&Vote::new_committed(term, 2)));
-    node.integrity.fence(peer.id, 0);
+    node.integrity.fence(0);
     gate.set_target(log_id(5, 9), before);
     gate.release(Some(log_id(5, 9)));
     assert_eq!(follows(), [false; 3]);
@@ -199,6 +200,64 @@ fn checksums_are_compared_at_the_same_index() {
     assert_eq!(compare(log_id(1, 3), 100, 4, false), forked, "an older release");
     assert_eq!(compare(log_id(1, 3), 101, 4, true), forked, "another entry with the same ID");
     assert_eq!(compare(log_id(2, 3), 100, 3, true), forked, "another leader's entry");
+}
+
+#[test]
+fn lineage_tells_an_idle_second_cluster_from_one_that_has_served() {
+    use divergence::Lineage::{Ahead, Forgotten, ForkedWithWrites, ForkedWithoutWrites, Shared};
+
+    // The shard time of each entry is ten times its index.
+    let own = Checksums::default();
+    (100..=200).for_each(|index| own.record(log_id(1, index), 10 * index, &[index]));
+    let lineage = |term, index, time_ms| {
+        let theirs = Checksums::default();
+        theirs.record(log_id(term, index), time_ms, &[time_ms / 10]);
+        let (checksum, log) = theirs.latest().unwrap();
+        own.lineage(checksum, Some(log), &[NodeId(1), NodeId(2)])
+    };
+
+    assert_eq!(lineage(1, 150, 1500), Shared);
+    assert_eq!(lineage(3, 152, 1500), ForkedWithoutWrites);
+    assert_eq!(lineage(3, 152, 1505), ForkedWithWrites);
+    assert_eq!(lineage(2, 201, 2000), Shared, "this replica has yet to learn of an election");
+    assert_eq!(lineage(2, 202, 2005), Ahead(202));
+    assert_eq!(lineage(1, 50, 500), Forgotten);
+    assert_eq!(lineage(3, 101, 990), Forgotten, "the logs may have forked before the history");
+}
+
+#[tokio::test]
+async fn witness_fences_a_copy_once_and_keeps_its_own_numbers() {
+    let [mut node, witness] = [1, 2].map(TestNode::new);
+    node.meet(&witness).await;
+    let original = node.copy();
+
+    // The copy has every number that the witness knows.
+    node.start_from(original.clone());
+    let report = |node: &TestNode| node.integrity.report(witness.id, &[]);
+    let fence = witness.integrity.fence_for(node.id, &report(&node)).unwrap();
+    node.integrity.receive(witness.id, &fence, Standing::Current, &[]).await.unwrap();
+    assert_eq!(node.gate().fault(), Some(Fault::RolledBack));
+    assert!(witness.integrity.fence_for(node.id, &report(&node)).is_none());
+
+    let standing = witness.integrity.standing(node.id, &report(&node), true);
+    assert_eq!(standing, Standing::OnProbation);
+    witness.integrity.receive(node.id, &report(&node), standing, &[]).await.unwrap();
+
+    node.start_from(original);
+    node.meet(&witness).await;
+    assert_eq!(node.gate().fault(), None);
+}
+
+#[tokio::test]
+async fn unverified_start_survives_a_restart_until_the_peer_verifies_one() {
+    let [mut node, peer] = [1, 2].map(TestNode::new);
+    node.integrity.note_absent([peer.id].into_iter(), &[]);
+    node.start_from(node.copy());
+    assert!(!node.integrity.review_absent(|_| true));
+
+    node.meet(&peer).await;
+    assert!(node.integrity.review_absent(|_| true));
+    assert_eq!(node.copy()[0], crate::codec::INTEGRITY_LEDGER);
 }
 
 #[tokio::test]

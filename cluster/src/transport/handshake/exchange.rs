@@ -15,7 +15,7 @@ pub(super) const MESSAGE_BYTES_MAX: usize = 1024;
 /// One side of a handshake.
 pub(super) struct Exchange<'a, S> {
     pub(super) stream: &'a mut S,
-    role: Role,
+    pub(super) role: Role,
     transcript: Transcript<'a>,
     /// Other keys that the peer may use. Its first seal selects the key for all that follow.
     fallbacks: &'a [ClusterKey],
@@ -42,16 +42,24 @@ impl<'a, S: AsyncRead + AsyncWrite + Session + Unpin> Exchange<'a, S> {
         self.write(&[message, &seal].concat()).await
     }
 
-    /// Sends the verdict, and returns the peer's. Both sides send theirs concurrently, so neither
-    /// enters the transcript.
+    /// Sends the verdict. The peer may send its own at the same time, so neither enters the
+    /// transcript.
+    pub(super) async fn say_verdict(&mut self, verdict: &Verdict) -> Result<(), HandshakeError> {
+        let message = verdict.encode();
+        let seal = self.transcript.seal(self.role, &message);
+        self.write(&[&message[..], &seal].concat()).await
+    }
+
+    pub(super) async fn receive_verdict(&mut self) -> Result<Verdict, HandshakeError> {
+        Verdict::decode(&self.receive_sealed().await?).ok_or(HandshakeError::Stranger("no verdict"))
+    }
+
     pub(super) async fn trade_verdicts(
         &mut self,
         ours: &Verdict,
     ) -> Result<Verdict, HandshakeError> {
-        let message = ours.encode();
-        let seal = self.transcript.seal(self.role, &message);
-        self.write(&[&message[..], &seal].concat()).await?;
-        Verdict::decode(&self.receive_sealed().await?).ok_or(HandshakeError::Stranger("no verdict"))
+        self.say_verdict(ours).await?;
+        self.receive_verdict().await
     }
 
     pub(super) async fn receive_opening(&mut self) -> Result<Opening, HandshakeError> {

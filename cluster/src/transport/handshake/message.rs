@@ -123,7 +123,7 @@ fn encode_process(process: Process, bytes: &mut Vec<u8>) {
         IpAddr::V6(ip) => ip,
     };
     bytes.put_u64_le(process.id);
-    bytes.put_u64_le(process.uptime.as_millis() as u64);
+    bytes.put_u64_le(process.seniority.as_millis() as u64);
     bytes.put_u8(process.is_rejected.into());
     bytes.put_u128_le(ip.to_bits());
     bytes.put_u16_le(process.listener.port());
@@ -131,10 +131,10 @@ fn encode_process(process: Process, bytes: &mut Vec<u8>) {
 
 fn decode_process(mut bytes: &[u8]) -> Process {
     let id = bytes.get_u64_le();
-    let uptime = Duration::from_millis(bytes.get_u64_le());
+    let seniority = Duration::from_millis(bytes.get_u64_le());
     let is_rejected = bytes.get_u8() != 0;
     let ip = Ipv6Addr::from_bits(bytes.get_u128_le()).to_canonical();
-    Process { id, uptime, is_rejected, listener: SocketAddr::new(ip, bytes.get_u16_le()) }
+    Process { id, seniority, is_rejected, listener: SocketAddr::new(ip, bytes.get_u16_le()) }
 }
 
 /// A range of wire versions.
@@ -172,7 +172,9 @@ impl Verdict {
         let (kind, reason): (&[u8], &str) = match self {
             Self::Admitted => (&[ADMITTED], ""),
             Self::Refused(reason) => (&[REFUSED], reason),
-            Self::Objected(Objection::Duplicate(reason)) => (&[REFUSED, DUPLICATE], reason),
+            Self::Objected(Objection::Duplicate(reason) | Objection::Outdated(reason)) => {
+                (&[REFUSED, DUPLICATE], reason)
+            }
             Self::Objected(Objection::NotYet) => (&[REFUSED, NOT_YET], NOT_YET_REASON),
         };
         [kind, &reason.as_bytes()[..reason.floor_char_boundary(REASON_BYTES_MAX)]].concat()
@@ -211,8 +213,8 @@ mod tests {
 
         for (lane, listener) in [(Lane::Data, "127.0.0.1:7101"), (Lane::Control, "[::1]:7102")] {
             let listener = listener.parse().unwrap();
-            let uptime = Duration::from_secs(9);
-            let process = Some(Process { id: 8, uptime, is_rejected: true, listener });
+            let seniority = Duration::from_secs(9);
+            let process = Some(Process { id: 8, seniority, is_rejected: true, listener });
             let hello = Hello { lane, process, ..hello };
             assert_eq!(Hello::decode(&hello.encode()), Some(hello));
             assert!(hello.encode().starts_with(&Hello { process: None, ..hello }.encode()));

@@ -52,7 +52,9 @@ impl MemoryNetwork {
 
         state.last_connection += 1;
         let version = state.version(from.host).min(state.version(to.host));
-        let caller = Caller { node: from.node, connection: state.last_connection, version };
+        let suspect = seats[1].suspect();
+        let caller =
+            Caller { node: from.node, connection: state.last_connection, version, suspect };
         let connection = Connection::open(self, caller, from.clone(), to.clone(), seats);
         state.connections.insert((from.host, to.host), connection);
     }
@@ -76,6 +78,7 @@ async fn shake_hands(from: &Member, to: &Member) -> Option<[Seat; 2]> {
         peer: peer.node,
         theirs: peer.processes.introduce(),
         source: None,
+        outdated: None,
     };
     let outbound = meeting(from, to);
     let inbound = meeting(to, from);
@@ -83,7 +86,12 @@ async fn shake_hands(from: &Member, to: &Member) -> Option<[Seat; 2]> {
     let _undecided = from.processes.await_verdict();
     let (of_dialer, of_dialed) =
         join(from.processes.judge(&outbound), to.processes.judge(&inbound)).await;
-    let at_dialer = from.processes.conclude(&outbound, of_dialer.clone(), of_dialed.clone().err());
-    let at_dialed = to.processes.conclude(&inbound, of_dialed, of_dialer.err());
+    let from_dialer = from.processes.objection(&outbound, &of_dialer);
+    let examination = to.processes.examination(&inbound, &of_dialed);
+    let of_dialed = examination.filter(|_| from_dialer.is_none()).map_or(of_dialed, Ok);
+    let from_dialed = to.processes.objection(&inbound, &of_dialed);
+
+    let at_dialer = from.processes.conclude(&outbound, of_dialer, from_dialed);
+    let at_dialed = to.processes.conclude(&inbound, of_dialed, from_dialer);
     Some([at_dialer?, at_dialed?])
 }

@@ -7,12 +7,16 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::SuspectId;
+
 /// The right of a process to be connected. The registry holds one clone, and connections the rest.
 #[derive(Clone)]
 pub(in crate::transport) struct Seat(Arc<Shared>);
 
 struct Shared {
     since: Instant,
+    /// Set if the connections serve only to examine the process.
+    suspect: Option<SuspectId>,
     heard_after_ms: AtomicU64,
     /// Apart from the rest, so that waiting for it does not count as a connection.
     revocation: Arc<Revocation>,
@@ -26,7 +30,20 @@ struct Revocation {
 
 impl Seat {
     pub(super) fn new(since: Instant) -> Self {
-        Self(Arc::new(Shared { since, heard_after_ms: 0.into(), revocation: Arc::default() }))
+        Self::of(since, None)
+    }
+
+    pub(super) fn for_examination(since: Instant, suspect: SuspectId) -> Self {
+        Self::of(since, Some(suspect))
+    }
+
+    fn of(since: Instant, suspect: Option<SuspectId>) -> Self {
+        let revocation = Arc::default();
+        Self(Arc::new(Shared { since, suspect, heard_after_ms: 0.into(), revocation }))
+    }
+
+    pub(in crate::transport) fn suspect(&self) -> Option<SuspectId> {
+        self.0.suspect
     }
 
     /// Notes that something has arrived from the process.

@@ -1,0 +1,96 @@
+//! Deals with the reports of processes whose serial numbers do not count: second processes of a
+//! node, outdated ones, and rolled-back ones on probation.
+//!
+//! Such a process may run any release. All of them fence their data directory when a report shows
+//! a number that they have not issued, so that is how this node stops them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::witness::replicas;
+use crate::clock;
+use crate::raft::{Integrity, IntegrityReport, Replica};
+use crate::router::Router;
+use crate::runtime::task;
+use crate::timings::AGE_MAX;
+use crate::transport::{Caller, Reply};
+use crate::types::{NodeId, ShardId};
+
+/// How long a comparison waits for a leader, if the other process is ahead of this node.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
+const POLL: Duration = Duration::from_millis(20);
+
+/// A process that is not verified repeats its report at once, so its response waits this long.
+pub(super) const PACE: Duration = Duration::from_millis(500);
+
+/// Answers the report of a process that this node turns away.
+pub(super) fn serve(
+    integrity: Arc<Integrity>,
+    router: Arc<Router>,
+    from: Caller,
+    body: Bytes,
+    reply: Reply,
+) {
+    let Ok(report) = IntegrityReport::decode(&body) else { return };
+    let version = from.version.min(router.features.active());
+    if let Some(fence) = integrity.fence_for(from.node, &report) {
+        tracing::warn!(node = from.node.0, "fencing a second or outdated process of a node");
+        return reply.send(fence.encode(version).into());
+    }
+
+    // Its raised number proves that the fence is on its disk.
+    task::spawn(async move {
+        check_for_fork(&integrity, &router, from.node, &report).await;
+        let has_found_fork = integrity.has_found_fork();
+        if let Some(suspect) = from.suspect.filter(|_| !has_found_fork) {
+            router.transport().processes().conclude_examination(suspect);
+        }
+
+        sleep(PACE).await;
+        // Either cluster may be the real one. The process stays, to stop the other one too.
+        if has_found_fork {
+            let report = integrity.report(from.node, &replicas(&router));
+            reply.send(report.encode(version).into());
+        }
+    });
+}
+
+/// Stops the shards in which the sender of `report` may hold keys that this cluster lacks.
+pub(super) async fn check_for_fork(
+    integrity: &Integrity,
+    router: &Router,
+    peer: NodeId,
+    report: &IntegrityReport,
+) {
+    let began = clock::now();
+    let check = |id: ShardId, replica: Replica| async move {
+        loop {
+            // A confirmation is at most `AGE_MAX` old, so by then it is newer than the report.
+            let waited = clock::now() - began;
+            let leader_index = confirmed_index(router, id).filter(|_| waited > AGE_MAX);
+            let is_decided = integrity.check_for_fork(peer, report, &replica, leader_index);
+            if is_decided || waited >= LEADER_TIMEOUT {
+                return;
+            }
+            sleep(POLL).await;
+        }
+    };
+    join_all(router.groups().filter_map(|id| Some(check(id, router.replica(id)?)))).await;
+}
+
+/// Whether a fenced `peer` has a quorum to catch up from, or is no longer fenced.
+pub(super) fn could_take_part(router: &Router, peer: NodeId) -> bool {
+    router.has_sound_replicas(peer)
+        || router.groups().any(|id| confirmed_index(router, id).is_some())
+}
+
+/// Covers every entry that a group had committed when a quorum recently confirmed its leader.
+fn confirmed_index(router: &Router, id: ShardId) -> Option<u64> {
+    let own = router.replica(id).and_then(|replica| replica.confirmed());
+    let own = own.filter(|confirmation| confirmation.age <= AGE_MAX);
+    own.map(|confirmation| confirmation.index).or_else(|| router.leader_applied(id))
+}

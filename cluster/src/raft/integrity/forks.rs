@@ -1,0 +1,124 @@
+//! Finds out whether copies have served as a second cluster.
+//!
+//! Fencing such copies is not enough. They hold keys that the originals lack, so a retry would
+//! execute again there. The originals must stop too, until an operator decides. But copies that
+//! have only elected a leader must stop nobody, and their logs differ as well.
+//!
+//! [Checksums](super::divergence) tell the two cases apart while the logs are close. A former host
+//! is usually too far behind for that, so it also keeps its own account: a node that opens without
+//! one of its peers notes its fence counters, and reports whether they have changed since.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::divergence::Lineage;
+use super::{Fault, Integrity, Report};
+use crate::raft::Replica;
+use crate::types::{NodeId, ShardId};
+
+/// A start that some peers have not verified. They may know a later state of this node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct UnverifiedStart {
+    absent: BTreeSet<NodeId>,
+    /// The sum of the replicas' fence counters at the earliest such start.
+    fences: u64,
+}
+
+fn fences(replicas: &[Replica]) -> u64 {
+    replicas
+        .iter()
+        .map(|replica| replica.counters().last_fence.as_number())
+        .fold(0, u64::wrapping_add)
+}
+
+impl Integrity {
+    /// Notes which of the `expected` peers have not verified this start. Call it before
+    /// [`Integrity::open`].
+    pub(crate) fn note_absent(&self, expected: impl Iterator<Item = NodeId>, replicas: &[Replica]) {
+        let absent = BTreeSet::from_iter(expected.filter(|peer| !self.is_verified(*peer)));
+        // A fenced node gets its state from a leader, and needs no peer to vouch for it.
+        if absent.is_empty() || self.is_rolled_back() {
+            return;
+        }
+
+        let fences = fences(replicas);
+        self.update(|state| {
+            let none = UnverifiedStart { absent: BTreeSet::new(), fences };
+            state.ledger.unverified.get_or_insert(none).absent.extend(absent);
+        });
+    }
+
+    /// Forgets the absent peers that have verified this node since, or are no longer members.
+    /// Returns whether none is left.
+    pub(crate) fn review_absent(&self, is_member: impl Fn(NodeId) -> bool) -> bool {
+        let Some(mut start) = self.lock().ledger.unverified.clone() else { return true };
+        let before = start.absent.len();
+        start.absent.retain(|peer| is_member(*peer) && !self.is_verified(*peer));
+
+        let is_verified = start.absent.is_empty();
+        if start.absent.len() < before {
+            self.update(|state| state.ledger.unverified = (!is_verified).then_some(start));
+        }
+        is_verified
+    }
+
+    /// Whether this node has turned out to be a copy after it granted keys without a witness.
+    pub(super) fn has_granted_unverified(&self, replicas: &[Replica]) -> bool {
+        let at_start = self.lock().ledger.unverified.as_ref().map(|start| start.fences);
+        self.is_rolled_back() && at_start.is_some_and(|at_start| at_start != fences(replicas))
+    }
+
+    /// Stops `replica` on every node if the sender of `report`, whose numbers do not count, belongs
+    /// to a second cluster that has served. `leader_index` is the end of the log, if a leader has
+    /// confirmed that since the report arrived.
+    ///
+    /// Returns `false` if the sender is ahead, so that only such a leader can decide.
+    pub(crate) fn check_for_fork(
+        &self,
+        peer: NodeId,
+        report: &Report,
+        replica: &Replica,
+        leader_index: Option<u64>,
+    ) -> bool {
+        let shard = replica.shard;
+        let theirs = report.groups.get(&shard.0).and_then(|group| group.checksum);
+        // The metadata holds no keys.
+        let Some(theirs) = theirs.filter(|_| shard != ShardId::META) else { return true };
+
+        let log = report.evidence.get(&shard.0).map(|evidence| evidence.log);
+        let voters = replica.progress().voter_sets.concat();
+        let must_stop = match replica.position.checksums.lineage(theirs, log, &voters) {
+            Lineage::Shared => false,
+            Lineage::ForkedWithWrites => true,
+            // A node that has not met all of its peers may belong to the second cluster itself.
+            Lineage::ForkedWithoutWrites => self.lock().ledger.unverified.is_some(),
+            Lineage::Forgotten => report.has_granted_unverified,
+            Lineage::Ahead(index) => match leader_index {
+                Some(end) if end < index => true,
+                _ => return false,
+            },
+        };
+
+        if must_stop && self.lock().forks.insert(shard) {
+            tracing::error!(
+                shard = shard.0,
+                node = peer.0,
+                "a process with a copy of a node's data directory belongs to a second cluster, which \
+                 may hold keys that this one lacks"
+            );
+            replica.gate.diverge(peer);
+        }
+        true
+    }
+
+    /// Whether [`Integrity::check_for_fork`] has stopped any shard.
+    pub(crate) fn has_found_fork(&self) -> bool {
+        !self.lock().forks.is_empty()
+    }
+
+    /// Whether the replica on `peer` must stop together with `replica`.
+    pub(super) fn has_diverged_from(&self, peer: NodeId, replica: &Replica) -> bool {
+        replica.fault() == Some(Fault::Diverged(peer)) || self.lock().forks.contains(&replica.shard)
+    }
+}

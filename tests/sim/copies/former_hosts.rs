@@ -1,0 +1,240 @@
+//! The second and the third node have moved together, and their former hosts boot again. Those know
+//! only the old addresses, so they reach the first node and each other.
+
+use std::time::Duration;
+
+use cluster::NodeId;
+use cluster::features::{RELEASE_0_8, RELEASE_0_9_OPERATIONS, SUPPORTED};
+use cluster::internal::RecordClient;
+use cluster::testing::simulation::Host;
+use protocol::internal::{Command, Outcome};
+use rand::RngExt;
+use tokio::time::sleep;
+
+use super::{ROLLED_BACK, STEP, Scene, TIMEOUT, client, copy_of, is_ready, play, says, until};
+use crate::gateway;
+use crate::history::Name;
+use crate::recovery::grant_keys;
+use crate::workload::claim;
+use crate::world::{FIRST, generator, id};
+
+const DIVERGED: &str = "diverged from node";
+const MOVED: [usize; 2] = [1, 2];
+
+/// Longer than any process waits before it accepts another.
+const A_WHILE: Duration = Duration::from_secs(15);
+
+/// Plays a script for former hosts of each wire version, after a move and some grants.
+fn play_after_move(versions: &[u16], script: impl AsyncFn(&Scene, &mut [Host])) {
+    for version in versions {
+        println!("former hosts with version {version}");
+        play(
+            |world| {
+                world.first_version = *version;
+                for node in MOVED {
+                    world.network.set_wire_version(copy_of(node), *version);
+                }
+                world.network.sever(copy_of(1), id(2));
+                world.network.sever(copy_of(2), id(1));
+            },
+            async |scene| {
+                // The first node's restart upgrades the cluster, but not the former hosts.
+                scene.kill(0).await;
+                let mut former = Vec::new();
+                for node in MOVED {
+                    scene.kill(node).await;
+                    former.push(scene.world.host(node).lock().await.duplicate(copy_of(node)));
+                }
+                scene.world.start_all().await;
+                scene.world.ready(FIRST, TIMEOUT).await.unwrap();
+                grant_keys(&scene.users, 0, "moved").await;
+
+                script(&scene, &mut former).await;
+            },
+        );
+    }
+}
+
+async fn boot(hosts: &mut [Host]) {
+    for host in hosts {
+        host.kill();
+        host.start().await.unwrap();
+    }
+}
+
+async fn stay_out(hosts: &[Host]) {
+    for _ in 0..A_WHILE.as_millis() / (5 * STEP).as_millis() {
+        assert!(!hosts.iter().map(client).any(|copy| is_ready(&copy)));
+        sleep(5 * STEP).await;
+    }
+}
+
+/// Each key gets an entry of its own, so that the log grows beyond what elections could explain.
+async fn grant_keys_in_turn(host: &Host) {
+    let (machine, node) = host.node().unwrap();
+    let client = node.client().clone();
+    let grant = machine.spawn(async move {
+        for key in 0..80 {
+            let name = Name { tenant: "acme", key: format!("second-{key}") };
+            let command = Command::Claim(claim(&client, &name, 0, 1).unwrap());
+            let decided = RecordClient(&client).submit(command, gateway::now() + TIMEOUT).await;
+            assert!(matches!(decided.unwrap().outcome, Outcome::Granted { .. }));
+        }
+    });
+    grant.await.unwrap();
+}
+
+impl Scene {
+    /// Breaks or repairs the links between the first node and `hosts`.
+    fn link_first_node(&self, hosts: [NodeId; 2], is_up: bool) {
+        for host in hosts {
+            match is_up {
+                true => self.world.network.heal(id(0), host),
+                false => self.world.network.sever(id(0), host),
+            }
+        }
+    }
+
+    async fn assert_originals_serve(&self) {
+        self.world.ready(FIRST, TIMEOUT).await.unwrap();
+        assert!(self.has_keys(0, "moved").await);
+        grant_keys(&self.users, 0, "afterwards").await;
+    }
+
+    /// Lets the former hosts form a cluster, while they do not reach the first node.
+    async fn form_second_cluster(&self, former: &mut [Host]) {
+        self.link_first_node(MOVED.map(copy_of), false);
+        boot(former).await;
+        until("the former hosts serve", || former.iter().all(|host| is_ready(&client(host)))).await;
+    }
+
+    /// A restarted node has no checksums of earlier entries.
+    async fn restart_first_node(&self) {
+        self.kill(0).await;
+        self.world.start_all().await;
+    }
+}
+
+#[test]
+fn former_hosts_stay_fenced_when_they_restart_without_their_witness() {
+    play_after_move(&[RELEASE_0_8, SUPPORTED], async |scene, former| {
+        boot(former).await;
+        stay_out(former).await;
+        scene.assert_originals_serve().await;
+
+        scene.kill(0).await;
+        boot(former).await;
+        stay_out(former).await;
+        assert!(former.iter().all(|host| says(&client(host), ROLLED_BACK)));
+
+        scene.world.start_all().await;
+        stay_out(former).await;
+        scene.world.ready(FIRST, TIMEOUT).await.unwrap();
+    });
+}
+
+#[test]
+fn majority_returns_after_its_witness_was_alone_with_the_former_hosts() {
+    play_after_move(&[RELEASE_0_8, SUPPORTED], async |scene, former| {
+        boot(former).await;
+        stay_out(former).await;
+
+        scene.link_first_node(MOVED.map(id), false);
+        stay_out(former).await;
+        scene.link_first_node(MOVED.map(id), true);
+        scene.assert_originals_serve().await;
+        stay_out(former).await;
+    });
+}
+
+#[test]
+fn original_returns_beside_its_former_host_although_there_is_no_quorum_without_it() {
+    play_after_move(&[RELEASE_0_9_OPERATIONS, SUPPORTED], async |scene, former| {
+        scene.kill(1).await;
+        scene.kill(2).await;
+        boot(&mut former[..1]).await;
+        stay_out(&former[..1]).await;
+
+        scene.world.start(1, &mut *scene.world.host(1).lock().await).await;
+        scene.world.ready(2, TIMEOUT).await.unwrap();
+        assert!(scene.has_keys(1, "moved").await);
+    });
+}
+
+#[test]
+fn second_cluster_that_has_granted_nothing_is_fenced_and_stops_nobody() {
+    for restarts_witness in [false, true] {
+        play_after_move(&[SUPPORTED], async |scene, former| {
+            scene.form_second_cluster(former).await;
+            if restarts_witness {
+                scene.restart_first_node().await;
+            }
+
+            scene.link_first_node(MOVED.map(copy_of), true);
+            until("they stop", || !former.iter().any(|host| is_ready(&client(host)))).await;
+            stay_out(former).await;
+            scene.assert_originals_serve().await;
+        });
+    }
+}
+
+#[test]
+fn second_cluster_that_has_granted_keys_stops_the_originals() {
+    for (version, restarts_witness) in [(RELEASE_0_8, false), (SUPPORTED, true)] {
+        play_after_move(&[version], async |scene, former| {
+            scene.form_second_cluster(former).await;
+            grant_keys_in_turn(&former[0]).await;
+            if restarts_witness {
+                boot(former).await;
+                scene.restart_first_node().await;
+            }
+
+            scene.link_first_node(MOVED.map(copy_of), true);
+            until("all stop", || (0..FIRST).all(|node| says(&scene.client(node), DIVERGED))).await;
+            stay_out(former).await;
+        });
+    }
+}
+
+/// The model has more schedules, but only this has the real timeouts and races.
+#[test]
+fn no_schedule_lets_former_hosts_serve_old_state_or_stop_the_originals() {
+    play_after_move(&[RELEASE_0_8, SUPPORTED], async |scene, former| {
+        let applied = |host: &Host| {
+            let shards = client(host).status().shards;
+            shards.iter().filter_map(|it| it.replica).map(|it| it.applied_index).sum::<u64>()
+        };
+        let moved = applied(&*scene.world.host(0).lock().await);
+        boot(former).await;
+        stay_out(former).await;
+
+        let mut random = generator(scene.seed, 1);
+        let mut has_taken_over = false;
+        for _ in 0..8 {
+            let node = random.random_range(0..FIRST);
+            match random.random_range(0..6) {
+                0 => scene.kill(node).await,
+                1 => scene.world.start_all().await,
+                2 => boot(former).await,
+                3 => scene.link_first_node(MOVED.map(id), random.random()),
+                4 => scene.link_first_node(MOVED.map(copy_of), random.random()),
+                _ => scene.restart_first_node().await,
+            }
+
+            for _ in 0..random.random_range(1..150) {
+                for host in former.iter().filter(|host| is_ready(&client(host))) {
+                    assert!(applied(host) >= moved, "a former host serves its old state");
+                    has_taken_over = true;
+                }
+                sleep(10 * STEP).await;
+            }
+        }
+
+        scene.link_first_node(MOVED.map(id), true);
+        scene.world.start_all().await;
+        if !has_taken_over {
+            former.iter_mut().for_each(Host::kill);
+            scene.assert_originals_serve().await;
+        }
+    });
+}
