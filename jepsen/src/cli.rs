@@ -101,6 +101,9 @@ struct ScenarioArgs {
     /// Random seed, which assigns nodes to roles
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Path of an earlier release's binary, which the former hosts of former-hosts keep
+    #[arg(long)]
+    old_binary: Option<PathBuf>,
     /// Keep the history and logs of passing runs too
     #[arg(long)]
     keep: bool,
@@ -177,11 +180,21 @@ pub async fn main() -> Result<bool, String> {
 }
 
 async fn run_scenarios(args: ScenarioArgs) -> Result<bool, String> {
-    let ScenarioArgs { scenarios, without, seed, keep, common } = args;
+    let ScenarioArgs { scenarios, without, seed, old_binary, keep, common } = args;
     let scenarios = if scenarios.is_empty() { Scenario::value_variants() } else { &scenarios };
     let plan = |scenario: &Scenario| {
         let CommonArgs { binary, scripts, dir, bug, .. } = common.clone();
-        ScenarioPlan { scenario: *scenario, seed, binary, scripts, folder: dir, keep, bug }
+        let old_binary = old_binary.clone().filter(|_| *scenario == Scenario::FormerHosts);
+        ScenarioPlan {
+            scenario: *scenario,
+            seed,
+            binary,
+            old_binary,
+            scripts,
+            folder: dir,
+            keep,
+            bug,
+        }
     };
     let plans: Vec<_> = scenarios.iter().filter(|it| !without.contains(it)).map(plan).collect();
     matrix::run_tests(

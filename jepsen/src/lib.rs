@@ -21,6 +21,7 @@ pub mod client;
 pub mod cluster;
 pub mod dialer;
 mod fingerprint;
+mod former_hosts;
 mod forwarder;
 pub mod generator;
 pub mod history;

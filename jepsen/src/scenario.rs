@@ -9,6 +9,7 @@ mod congestion;
 mod damaged_records;
 mod dead_nodes;
 mod driver;
+mod former_hosts;
 mod frozen_majority;
 mod held_links;
 mod isolated_home;
@@ -42,6 +43,8 @@ pub(crate) enum Scenario {
     OlderDataDir,
     /// A follower loses log entries that it had when it voted for the current leader
     LostEntries,
+    /// The former hosts of two moved nodes boot, restart, and are left alone with the third node
+    FormerHosts,
     /// Files of a stopped node's record store are flipped, truncated and removed in turn
     DamagedRecords,
     /// A node restarts on a peer address that the other nodes do not know
@@ -79,7 +82,7 @@ impl Scenario {
     fn topology(self) -> (Size, u16) {
         match self {
             Self::OlderDataDir | Self::PeerAddress => (Size::SMALL, 4),
-            Self::FrozenMajority => (Size::SMALL, 4),
+            Self::FrozenMajority | Self::FormerHosts => (Size::SMALL, 4),
             Self::BrokenLink | Self::FlappingLinks => (Size::SMALL, 3),
             Self::SlowLinks | Self::NarrowLink => (Size::SMALL, 3),
             Self::LossyLinks | Self::FullLinks => (Size::SMALL, 3),
@@ -118,6 +121,7 @@ impl Scenario {
         match self {
             Self::OlderDataDir => rollback::older_data_dir(driver).await,
             Self::LostEntries => rollback::lost_entries(driver).await,
+            Self::FormerHosts => former_hosts::run(driver).await,
             Self::DamagedRecords => damaged_records::run(driver).await,
             Self::PeerAddress => peer_address::run(driver).await,
             Self::FrozenMajority => frozen_majority::run(driver).await,
@@ -148,6 +152,8 @@ pub(crate) struct ScenarioPlan {
     pub(crate) scenario: Scenario,
     pub(crate) seed: u64,
     pub(crate) binary: PathBuf,
+    /// The binary on which the cluster starts, if the scenario upgrades.
+    pub(crate) old_binary: Option<PathBuf>,
     pub(crate) scripts: PathBuf,
     pub(crate) folder: PathBuf,
     pub(crate) keep: bool,
@@ -165,7 +171,9 @@ impl Test for ScenarioPlan {
     }
 
     fn fingerprint(&self) -> Result<String, String> {
-        fingerprint::of(&[&self.binary], &self.scripts, self.bug.as_deref())
+        let binaries = [&self.binary].into_iter().chain(&self.old_binary);
+        let binaries = Vec::from_iter(binaries.map(PathBuf::as_path));
+        fingerprint::of(&binaries, &self.scripts, self.bug.as_deref())
     }
 
     async fn run(&self) -> Result<Report, String> {

@@ -14,6 +14,7 @@ mod databases;
 mod disaster;
 mod expiry;
 mod feature;
+mod former_hosts;
 mod growth;
 mod intent;
 mod journal;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::Ipv4Addr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use futures_util::future::join_all;
 
 use super::{Scenario, ScenarioPlan, clock_step, congestion};
 use crate::checker::Case;
-use crate::client::Client;
+use crate::client::{Client, Endpoints};
 use crate::cluster::{Cluster, Setup};
 use crate::forwarder::{Forwarder, Impairment};
 use crate::history::{EventKind, Installation, Phase, Recorder};
@@ -32,6 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Driver {
     pub(super) cluster: Cluster,
     pub(super) setup: Setup,
+    /// The binary under test, which `setup` has too unless the scenario upgrades.
+    pub(super) new_binary: PathBuf,
     pub(super) recorder: Arc<Recorder>,
     /// Carries the nodes' traffic in the scenarios that need real packets.
     pub(super) forwarder: Option<Forwarder>,
@@ -63,7 +66,7 @@ impl Driver {
         };
 
         let setup = Setup {
-            binary: plan.binary.clone(),
+            binary: plan.old_binary.as_ref().unwrap_or(&plan.binary).clone(),
             scripts: plan.scripts.clone(),
             folder,
             size,
@@ -78,7 +81,8 @@ impl Driver {
         let policy = plan.scenario.policy(setup.upstream);
         std::fs::write(cluster.folder.join("policy.toml"), policy)?;
         cluster.start_missing()?;
-        Ok(Self { cluster, setup, recorder, forwarder, ledger })
+        let new_binary = plan.binary.canonicalize()?;
+        Ok(Self { cluster, setup, new_binary, recorder, forwarder, ledger })
     }
 
     /// Nodes 1 to 3, rotated by the seed.
@@ -168,10 +172,21 @@ impl Driver {
         keys: &[Name],
         how: Behavior,
     ) -> impl Future<Output = Vec<Answer>> + use<> {
+        self.post_to(self.cluster.endpoints(), nodes, keys, how)
+    }
+
+    /// Like [`Driver::post`], to processes with other addresses.
+    pub(super) fn post_to(
+        &self,
+        endpoints: Endpoints,
+        nodes: &[u8],
+        keys: &[Name],
+        how: Behavior,
+    ) -> impl Future<Output = Vec<Answer>> + use<> {
         let mut requests = Vec::new();
         for ((process, name), node) in (1..).zip(keys).zip(nodes.iter().cycle()) {
-            let (recorder, nodes) = (self.recorder.clone(), self.cluster.endpoints());
-            let client = Client { process, recorder, nodes };
+            let client =
+                Client { process, recorder: self.recorder.clone(), nodes: endpoints.clone() };
             let verb = Verb::Post { variant: 0, how };
             let call = Call { node: *node, name: name.clone(), verb, last: false };
             requests.push(async move { client.call(call, "").await.answer });

@@ -174,6 +174,8 @@ pub(super) enum Action {
     Grow,
     /// The first of those nodes restarts with an empty disk, and is replaced
     LoseDisk,
+    /// Move two nodes with copies of their disks, and boot their former hosts
+    FormerHosts,
     /// Kill one process or all
     Kill,
     /// Suspend a node

@@ -69,6 +69,12 @@ impl Plan {
             features.extend(modes.choose(random));
         }
         features.extend(random.random_bool(0.5).then_some(Feature::Setting(Setting::Expire)));
+        if !actions.contains(&Action::Grow) && random.random_bool(0.3) {
+            // The previous release lets former hosts serve.
+            let upgrade = actions.iter().position(|action| *action == Action::Upgrade);
+            let at = random.random_range(upgrade.unwrap_or(0) + 1..=actions.len());
+            actions.insert(at, Action::FormerHosts);
+        }
         let steps = actions.into_iter().zip(1..);
         Self {
             seed,
@@ -133,7 +139,7 @@ fn actions(random: &mut StdRng) -> Vec<Action> {
         .filter(|action| !matches!(action, Send | Enforce | Upgrade | EndQuarantine))
         .filter(|action| !Action::REPLICA_FAULTS.contains(action))
         .filter(|action| !Action::JOURNAL_FAULTS.contains(action))
-        .filter(|action| !matches!(action, Action::Grow | Action::LoseDisk))
+        .filter(|action| !matches!(action, Action::Grow | Action::LoseDisk | Action::FormerHosts))
         .partition(|action| action.loses_the_cluster());
     // Few kinds of action in each run make it likely that one repeats, or undoes itself.
     let mut actions = subset(others.into_iter(), random.random_range(3..=6), random);

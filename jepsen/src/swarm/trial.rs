@@ -210,6 +210,7 @@ impl World {
             Action::Failover => self.fail_over().await?,
             Action::Grow => self.grow().await?,
             Action::LoseDisk => self.lose_disk().await?,
+            Action::FormerHosts => self.boot_former_hosts().await?,
             Action::Send | Action::Kill | Action::Pause | Action::Network => {}
             Action::Clock | Action::Fsync | Action::Disk => {}
         }
