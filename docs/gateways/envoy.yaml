@@ -23,6 +23,7 @@ static_resources:
                 request_headers_timeout: 10s
                 upgrade_configs: [{ upgrade_type: websocket }]
                 http_filters:
+                  # Put your rules here, before the router. A rule on one route would not apply to the others.
                   # Map callers to tenants. In production, use jwt_authn or ext_authz.
                   - name: envoy.filters.http.lua
                     typed_config:
@@ -51,13 +52,13 @@ static_resources:
                     - name: api
                       domains: ["*"]
                       routes:
-                        # Resent if a gateway is lost. Match only routes that oncegate protects.
-                        - name: keyed
+                        # Resent if a gateway is lost. List only routes that oncegate protects.
+                        - name: protected
                           match:
-                            prefix: /
+                            safe_regex: { regex: /orders }
                             headers:
                               - { name: idempotency-key, present_match: true }
-                              - { name: ":method", string_match: { safe_regex: { regex: POST|PATCH } } }
+                              - { name: ":method", string_match: { exact: POST } }
                           route:
                             cluster: oncegate
                             # The default of 15 s would also end streams.
@@ -77,6 +78,24 @@ static_resources:
                                 typed_config:
                                   "@type": type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
                                   update_frequency: 2
+                        # oncegate answers these within answer_within, so a silent gateway is frozen.
+                        - name: keyed
+                          match:
+                            prefix: /
+                            headers:
+                              - { name: idempotency-key, present_match: true }
+                              - { name: ":method", string_match: { safe_regex: { regex: POST|PATCH } } }
+                          route:
+                            cluster: oncegate
+                            timeout: 0s
+                            idle_timeout: 40s
+                            # Sent to another gateway only if no connection was established.
+                            retry_policy: &reconnect
+                              retry_on: connect-failure
+                              num_retries: 3
+                              retry_host_predicate: *other_gateway
+                              host_selection_retry_max_attempts: 3
+                              retry_priority: *other_region
                         - name: reads
                           match:
                             prefix: /
@@ -92,18 +111,12 @@ static_resources:
                               retry_back_off: { base_interval: 0.25s }
                               retry_host_predicate: *other_gateway
                               host_selection_retry_max_attempts: 3
-                        # Sent to another gateway only if no connection was established.
                         - name: other
                           match: { prefix: / }
                           route:
                             cluster: oncegate
                             timeout: 0s
-                            retry_policy:
-                              retry_on: connect-failure
-                              num_retries: 3
-                              retry_host_predicate: *other_gateway
-                              host_selection_retry_max_attempts: 3
-                              retry_priority: *other_region
+                            retry_policy: *reconnect
 
   clusters:
     - name: oncegate

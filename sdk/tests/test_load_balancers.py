@@ -10,11 +10,13 @@ import time
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection, HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import product
 from pathlib import Path
-from threading import Thread
+from threading import Event, Thread
+from typing import ClassVar
 
 import pytest
 
@@ -59,8 +61,21 @@ name = "a"
 class Api(BaseHTTPRequestHandler):
     """Answers with its port, which tells the region, and with the host that the client named."""
 
+    # The paths of the PUT and DELETE requests that have executed. They wait for `may_answer`.
+    writes: ClassVar[list[str]] = []
+    may_answer = Event()
+
+    def do_PUT(self) -> None:
+        self.writes.append(self.path)
+        self.may_answer.wait(60)
+        with suppress(OSError):
+            self.do_POST()
+
+    def do_DELETE(self) -> None:
+        self.do_PUT()
+
     def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["content-length"]))
+        self.rfile.read(int(self.headers.get("content-length", 0)))
         self.send_response(201)
         self.send_header("x-port", str(self.connection.getsockname()[1]))
         self.send_header("x-host", self.headers["host"])
@@ -148,6 +163,19 @@ class Deployment:
         assert response.headers["x-host"] == "shop.example", name
         return next(it for it, port in self.apis.items() if port == int(response.headers["x-port"]))
 
+    def write(self, name: str, method: str, is_keyed: bool) -> bool:
+        """Send an unprotected request to a path of its own, and say whether it succeeded."""
+        path = f"/{name}/{method}/{uuid.uuid4()}"
+        headers = {"authorization": "Bearer key-of-a"}
+        if is_keyed:
+            headers["idempotency-key"] = str(uuid.uuid4())
+        with closing(HTTPConnection(self.balancers[name], BALANCER, timeout=60)) as connection:
+            try:
+                connection.request(method, path, b"{}" if method == "PUT" else None, headers)
+                return connection.getresponse().status == 201
+            except (OSError, HTTPException):
+                return False
+
     def not_served_by(self, region: str) -> list[str]:
         """The load balancers that never have several payments in a row executed in `region`."""
 
@@ -187,7 +215,7 @@ def deployment(tmp_path: Path) -> Iterator[Deployment]:
         yield Deployment(tmp_path, cleanup)
 
 
-def test_every_load_balancer_uses_tls_and_fails_over_to_a_distant_region(
+def test_every_load_balancer_uses_tls_and_fails_over_without_resending_a_write(
     deployment: Deployment,
 ) -> None:
     deployment.start_cluster()
@@ -196,7 +224,21 @@ def test_every_load_balancer_uses_tls_and_fails_over_to_a_distant_region(
         deployment.start_balancer(name)
     assert deployment.not_served_by("here") == []
 
-    # The local nodes keep running, so the cluster keeps its majority.
-    for link in deployment.links[:2]:
-        link.kill()
+    # Each write is lost with its gateway. The next one has not been sent, so it moves to another.
+    def deliver(write: tuple[str, str, bool]) -> bool:
+        return eventually(lambda: deployment.write(*write))
+
+    writes = list(product(COMMANDS, ("PUT", "DELETE"), (False, True)))
+    with ThreadPoolExecutor(len(writes)) as threads:
+        delivered = threads.map(deliver, writes)
+        assert eventually(lambda: len(Api.writes) >= len(writes))
+
+        # The local nodes keep running, so the cluster keeps its majority.
+        for link in deployment.links[:2]:
+            link.kill()
+            link.wait()
+        Api.may_answer.set()
+        assert all(delivered)
+
+    assert [path for path in Api.writes if Api.writes.count(path) > 1] == []
     assert deployment.not_served_by("there") == []

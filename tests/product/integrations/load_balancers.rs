@@ -13,10 +13,12 @@ use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{HttpResponse, send};
 use crate::support::policy::policy;
 use crate::support::proxy::{Kind, Proxy};
-use crate::support::upstream::{Upstream, whole};
+use crate::support::upstream::{Execution, Upstream, whole};
 use crate::support::{fresh_key, run, until};
 
 mod failover;
+mod resends;
+mod rules;
 mod timeouts;
 
 /// The trusted proxy settings that match the documented configurations.
@@ -29,6 +31,12 @@ secret_sha256 = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b982
 
 /// The documented gateways: two in the local region, and one in another.
 const GATEWAYS: [&str; 3] = ["10.0.1.11", "10.0.1.12", "10.0.2.11"];
+
+/// A request carries a unique value in this header, which its retries keep.
+const ID: &str = "x-order";
+
+/// A rate limit counts requests by this header.
+const CLIENT: &str = "x-client";
 
 /// Removes TLS from a documented file, as the guide describes.
 fn without_tls(text: &str) -> String {
@@ -63,28 +71,28 @@ fn configuration(file: &str, own: SocketAddr, gateways: [SocketAddr; 3], api_por
 
 /// Starts every load balancer in front of three gateways with the same API port.
 async fn start_all(gateways: [SocketAddr; 3], api_port: u16) -> Vec<Proxy> {
-    start_all_with_timeout(gateways, api_port, "40s").await
+    start_all_with(gateways, api_port, &|_, text| text).await
 }
 
-/// Like [`start_all`], with `timeout` in place of the documented one for keyed requests.
-async fn start_all_with_timeout(
+/// Like [`start_all`], after `edit` has changed each file, given its name and its text.
+async fn start_all_with(
     gateways: [SocketAddr; 3],
     api_port: u16,
-    timeout: &str,
+    edit: &dyn Fn(&str, String) -> String,
 ) -> Vec<Proxy> {
     let start = |kind: Kind| {
         kind.start(move |own| {
-            let files =
-                kind.files().iter().map(|file| configuration(file, own, gateways, api_port));
-            files.map(|text| text.replace("40s", timeout)).collect()
+            let files = kind.files().iter();
+            files.map(|file| edit(file, configuration(file, own, gateways, api_port))).collect()
         })
     };
     let proxies = join_all(Kind::ALL.map(start)).await;
     for proxy in &proxies {
         until("the health checks pass", async || {
-            let headers = [("authorization", "Bearer key-of-a")];
-            let terms = send(proxy.address, Method::GET, "/.well-known/idempotency", &headers, "");
-            terms.await.unwrap().status == 200
+            let client = fresh_key();
+            let headers = [(CLIENT, client.as_str())];
+            request(proxy, &Method::GET, "/.well-known/idempotency", &headers, "").await.status
+                == 200
         })
         .await;
     }
@@ -93,6 +101,26 @@ async fn start_all_with_timeout(
 
 async fn start_all_before(cluster: &Cluster) -> Vec<Proxy> {
     start_all([cluster.gateway(0); 3], cluster.api(0).port()).await
+}
+
+/// Sends a request of tenant `a`.
+async fn request(
+    proxy: &Proxy,
+    method: &Method,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &'static str,
+) -> HttpResponse {
+    let headers = [&[("authorization", "Bearer key-of-a")], headers].concat();
+    let response = send(proxy.address, method.clone(), path, &headers, body).await;
+    response.unwrap_or_else(|error| panic!("{:?}, {method} {path}: {error}", proxy.kind))
+}
+
+/// The executions of the request that has `id` in [`ID`].
+fn executions(upstream: &Upstream, id: &str) -> Vec<Execution> {
+    let mut ledger = upstream.ledger();
+    ledger.retain(|execution| execution.headers[ID] == id);
+    ledger
 }
 
 async fn post(

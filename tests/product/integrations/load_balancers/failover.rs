@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use http::Method;
 use nix::sys::signal::{Signal, kill};
 
-use super::{AUTH, post, start_all};
+use super::{AUTH, ID, post, start_all};
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{HttpResponse, send};
 use crate::support::policy::policy;
@@ -27,19 +27,26 @@ pub(super) const REMOTE_NODE: usize = 1;
 /// Caddy and Traefik check all gateways on one port. Each process has an IP address of its own.
 pub(super) const API_PORT: u16 = 27201;
 
-/// Every request carries a unique value in this header, which its retries keep.
-const ID: &str = "x-order";
-
 /// Starts the processes. Each sends its region to the upstream as `Host`.
-pub(super) async fn start_cluster(upstream: &Upstream) -> Cluster {
-    let text = policy(&["a"], &format!("{AUTH}[defaults]\nlease = '4s'\n"));
+async fn start_cluster(upstream: &Upstream) -> Cluster {
+    start_cluster_with(upstream, "", "").await
+}
+
+/// Like [`start_cluster`], with `operations` in the policy and `gateway` in each `[gateway]`.
+pub(super) async fn start_cluster_with(
+    upstream: &Upstream,
+    operations: &str,
+    gateway: &str,
+) -> Cluster {
+    let text = policy(&["a"], &format!("{AUTH}[defaults]\nlease = '4s'\n{operations}"));
     let mut cluster = Setup::new(text, upstream.address).prepare();
     cluster.add_slot();
     for (index, region) in ["local", "remote", "remote", "local"].into_iter().enumerate() {
         let (file, api) = (format!("{}.toml", index + 1), cluster.api(index));
         let path = cluster.folder.path().join(&file);
         cluster.nodes[index].api.set_port(API_PORT);
-        let text = fs::read_to_string(&path).unwrap() + &format!("upstream_host = '{region}'\n");
+        let text =
+            fs::read_to_string(&path).unwrap() + &format!("upstream_host = '{region}'\n{gateway}");
         let text = text.replace(&format!("\"{api}\""), &format!("\"{}\"", cluster.api(index)));
         if index == LOCAL_GATEWAY {
             let (node, rest) = (text.find("[node]").unwrap(), text.find("[api]").unwrap());
