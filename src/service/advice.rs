@@ -8,15 +8,23 @@
 //!
 //! Some symptoms show only when `verify` compares the gateway with the API alone. Their entries are
 //! in [`probed`]. Nothing here has any effect on how a request is handled.
+//!
+//! Users paste the lines, and any stranger's request can cause a symptom. So an entry has lines
+//! only if they are safe for every route and caller of the policy, under the entry's condition.
+//! Otherwise it says what was seen, and leaves the change to the user. The product test
+//! `advised_lines` applies the lines of every entry, and fails for an entry that it does not know.
 
 mod advisor;
 mod callers;
 mod catalogue;
+mod conditions;
 pub(crate) mod headers;
 pub(crate) mod ledger;
 mod lines;
 pub(crate) mod probed;
 mod references;
+mod secrets;
+mod separation;
 mod site;
 mod symptom;
 #[cfg(test)]

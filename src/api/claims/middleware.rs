@@ -308,6 +308,9 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     {
         let buffered = body.as_ref().map(|body| body.len() as u64);
         advisor.stored(head, buffered.or_else(|| declared_length(&head.headers)));
+        if let Some(body) = body {
+            advisor.stored_body(head, body);
+        }
     }
     let added = added.parse().unwrap_or_default();
     let added = match (&finished.progress, relay.absence()) {

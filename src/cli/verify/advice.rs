@@ -117,7 +117,8 @@ pub(super) const SAME_VARIANT: &str = "Pass a --variant that differs from the he
 pub(super) const UNREAD_HEADERS: &str = "A request that differs only in these gets the first one's \
     response. Add a credential to \"from\", an account to \"scope_by\", and anything else that \
     changes the effect to \"fingerprint.headers\"; --variant prints the lines. Leave out what \
-    changes between attempts, such as a retry counter.";
+    changes between attempts, such as a retry counter or a load balancer's cookie. In \
+    \"scope_by\", or in \"from\" without \"rotating\", that can make a retry run again.";
 
 pub(super) const ERROR_IN_SUCCESS: &str = "Every clean request got a success whose body reports an \
     error, so this run may test a request that does nothing. Send one that the API accepts, or \
@@ -137,7 +138,8 @@ pub(super) const LOOKUP_FINDS_UNFINISHED: &str = "The lookup finds a request tha
     only in part. Make \"found\" test for the handler's last effect.";
 
 pub(super) const LOOKUP_PROVES_NO_MISS: &str = "To free the key of a request that never ran, \
-    set \"not_found\" or \"not_found_status\", and \"release_after\".";
+    set \"not_found\" or \"not_found_status\", and \"release_after\". That is safe only if the \
+    lookup finds every request that has had any effect by then.";
 
 pub(super) const LOOKUP_UNSENT: &str = "Point the lookup's \"url\" at the test instance, give \
     the request every value that it needs, and pass its secrets with --secrets-dir.";
@@ -207,7 +209,8 @@ pub(super) const REFUSED_AFTER_EFFECT: &str = "The client was refused, but an ef
 
 pub(super) const STORED_ERROR: &str = "An effect stands, but the error was stored, so every retry \
     gets it and no operator sees the request. Answer an unknown outcome with 502, or set store = \
-    { \"500\" = \"unknown\" } in the operation.";
+    { \"500\" = \"unknown\" } in the operation, beside the \"store\" rules that it has or \
+    inherits.";
 
 pub(super) const REFUNDED_SUCCESS: &str = "One attempt refunded the charge, and the next one went \
     on with it. Refund only after a final error, in a step, so that every attempt takes that \

@@ -59,6 +59,9 @@ impl Watch {
 
         let bytes = body.whole().map(|body| body.len() as u64);
         self.advisor.stored(head, bytes);
+        if let Some(body) = body.whole() {
+            self.advisor.stored_body(head, body);
+        }
         let is_held_back = self.advisor.buffers_stream(&head.headers) && policy.may_stream(head);
         if is_held_back {
             self.advisor.note(Symptom::BufferedStream, 0);

@@ -137,6 +137,7 @@ impl ObservedResponse {
         };
         if let Prediction::Stored(response) = &mut prediction {
             advisor.stored(&head, (!has_progress).then_some(copy.bytes.len() as u64));
+            advisor.stored_body(&head, &copy.bytes);
             // A large body may only be slow because its client is.
             let trickles = is_slow && fits(&copy.bytes);
             if may_stream && (trickles || advisor.buffers_stream(&head.headers)) {

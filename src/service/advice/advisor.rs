@@ -9,7 +9,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use http::{HeaderMap, Method, Uri, request, response};
 use protocol::internal::RequestDigest;
 
-use super::{Site, Subject, Symptom, callers, ledger, references};
+use super::{Site, Subject, Symptom, callers, ledger, references, secrets};
 use crate::config::operation::SNAPSHOT_MAX;
 use crate::config::process::REQUEST_BODY_MAX;
 use crate::config::{
@@ -146,6 +146,19 @@ impl Advisor {
         }
         if let Some(bytes) = bytes.filter(|_| self.replays_body(head)) {
             self.measured(bytes);
+        }
+    }
+
+    /// The response is stored, and this is its whole body.
+    pub(crate) fn stored_body(&self, head: &response::Parts, body: &[u8]) {
+        // Logins are routes for guests, and an error issues nothing.
+        let may_issue_credential = self.settings.callers.anonymous_tenant().is_some()
+            && head.status.as_u16() < 400
+            && (1..=self.settings.max_snapshot.as_u64()).contains(&(body.len() as u64));
+        if may_issue_credential
+            && (secrets::forbids_storing(&head.headers) || secrets::has_token(body))
+        {
+            self.note(Symptom::StoredCredential, 0);
         }
     }
 

@@ -1,15 +1,22 @@
-//! Writes the lines that admit callers or tell them apart. They name headers, never values.
+//! Writes the lines that admit callers. They name headers, never values.
+//!
+//! A credential can be part of a record's name. If a line makes something a credential that changes
+//! between attempts, or that a guest gains between them, the retry gets another record and runs
+//! again. Only rotating passthrough keeps all such attempts in one key space, where a changed
+//! credential gets 422.
 
 use std::collections::BTreeSet;
 
-use http::header::{COOKIE, HOST};
+use http::header::COOKIE;
 use http::{HeaderMap, HeaderName};
 
 use super::Subject;
 use super::headers::{NAME_BYTES_MAX, is_credential, is_forgery_token, mentions};
-use super::lines::{defaults, list, quoted};
+use super::lines::{list, quoted, table_of};
 use crate::auth::tenant::cookies;
-use crate::config::{CredentialSource, Field, ForwardTenant, Policy, Rotation, Source};
+use crate::config::{
+    CredentialSource, ForwardTenant, Isolate, OperationSettings, Policy, Rotation,
+};
 
 /// Parts of the names of cookies that hold a session.
 const SESSION_WORDS: [&str; 7] = ["auth", "jwt", "logged", "login", "sess", "sid", "token"];
@@ -20,40 +27,80 @@ const LIKELY_MAX: usize = 8;
 pub(super) const ALL_COOKIES: &str = "header:cookie";
 
 /// Leaves it to the API to judge a request with these headers.
-pub(super) fn admit(subject: Subject<'_>, headers: &HeaderMap) -> String {
+pub(super) fn admit(subject: Subject<'_>, headers: &HeaderMap) -> Option<String> {
     let sent = credentials(subject, headers);
-    let mut tables = Vec::new();
-    if !sent.is_empty() || subject.policy.auth_options.forward.is_some() {
-        tables.push(passthrough(subject, &sent));
+    if !sent.is_empty() {
+        return passthrough(subject, &sent);
     }
+
     // It is a guest's, or has its credential in the query or the body.
-    if sent.is_empty() || subject.settings.callers.tenant.is_some() {
-        tables.push(admit_guests(subject));
-    }
-    tables.join("\n")
+    admit_guests(subject).or_else(|| {
+        let may_rotate =
+            subject.policy.auth_options.delegates() && subject.settings.isolate == Isolate::Tenant;
+        let rotating = passthrough(subject, &[]).filter(|_| may_rotate)?;
+        Some(match subject.settings.callers.tenant {
+            Some(_) => rotating,
+            None => format!("{rotating}\n{}", guest_table(subject)),
+        })
+    })
 }
 
-pub(super) fn admit_guests(subject: Subject<'_>) -> String {
-    subject.operation(&format!("tenant = {}", quoted(tenant(subject))))
+/// Gives the route a `tenant`, and leaves the mode of authentication as it is.
+pub(super) fn admit_guests(subject: Subject<'_>) -> Option<String> {
+    let (auth, settings) = (&subject.policy.auth_options, subject.settings);
+    let keeps_record = match auth.rotation() {
+        Some(Rotation::Rotating) => settings.isolate == Isolate::Tenant,
+        // Guests have keys of their own, and a browser gains a cookie without being asked. Under
+        // forward auth, the advice beside this one may list such a cookie.
+        _ => {
+            let reads_cookies = auth.delegated_sources().iter().any(CredentialSource::is_cookie);
+            !reads_cookies && auth.forward.is_none() && settings.keys.natural.is_empty()
+        }
+    };
+    (keeps_record && !vouches(settings)).then(|| guest_table(subject))
+}
+
+fn guest_table(subject: Subject<'_>) -> String {
+    subject.operation(&format!(
+        "tenant = {}    # if it issues tokens, add max_snapshot = \"0B\", or use protect = false",
+        quoted(tenant(subject))
+    ))
+}
+
+/// Whether the API relies on the gateway to have verified the caller.
+fn vouches(settings: &OperationSettings) -> bool {
+    settings.forward.tenant_header.is_some() || !settings.forward.authorization
 }
 
 /// Adds [`likely_credentials`] to `from`, and leaves the mode of authentication as it is. `None` if
 /// no line is certain to tell the callers apart, and to recognize their retries.
-pub(super) fn extend_from(policy: &Policy, sent: &[String]) -> Option<String> {
+pub(super) fn extend_from(subject: Subject<'_>, sent: &[String]) -> Option<String> {
     let is_cookie = |name: &&String| name.starts_with("cookie:");
     let has_all_cookies = sent.iter().any(|name| name == ALL_COOKIES);
     let may_lack_headers = sent.iter().filter(|name| !is_cookie(name)).count() >= LIKELY_MAX;
-
-    // With stable credentials, a retry in which any of them has changed would run again.
-    let is_stable = policy.auth_options.rotation() == Some(Rotation::Stable);
-    if may_lack_headers || (is_stable && (has_all_cookies || sent.len() > 1)) {
+    if may_lack_headers || !tolerates_any_source(subject) {
         return None;
     }
 
+    let policy = subject.policy;
     let mode = if policy.auth_options.forward.is_some() { "forward" } else { "passthrough" };
     let added = sent.iter().filter(|name| !(has_all_cookies && is_cookie(name)));
     let from = list(listed(policy).iter().chain(added));
     Some(format!("[auth.{mode}]    # keep its other settings\nfrom = {from}"))
+}
+
+/// Whether every retry keeps its record, even if `from` lists something that is no credential.
+fn tolerates_any_source(subject: Subject<'_>) -> bool {
+    match subject.policy.auth_options.rotation() {
+        Some(Rotation::Stable | Rotation::Mixed) => false,
+        Some(Rotation::Rotating) => subject.holds_everywhere(|route| {
+            let shares_keys =
+                |guests| guests == tenant(subject) && route.isolate == Isolate::Tenant;
+            !vouches(route) && route.callers.anonymous_tenant().is_none_or(shares_keys)
+        }),
+        // The auth endpoint names the caller, but a guest who signs in becomes another one.
+        None => subject.holds_everywhere(|route| route.callers.anonymous_tenant().is_none()),
+    }
 }
 
 /// The entries of `from`.
@@ -80,61 +127,41 @@ pub(super) fn likely_credentials(subject: Subject<'_>, headers: &HeaderMap) -> V
     likely.into_iter().chain(cookies).filter(is_plain).take(LIKELY_MAX).collect()
 }
 
-/// Keeps a request with the `other` headers from getting the response to one with the `first`.
-pub(super) fn separate(subject: Subject<'_>, first: &HeaderMap, other: &HeaderMap) -> String {
-    let added = other.keys().filter(|name| !first.contains_key(*name));
-    let names = first.keys().chain(added);
-    let changed = names.filter(|name| first.get_all(*name) != other.get_all(*name));
-    let (secret, plain): (Vec<_>, Vec<_>) = changed
-        .partition(|name| is_credential(name, subject.policy) || is_forgery_token(name.as_str()));
-
-    let mut tables = Vec::new();
-    if !secret.is_empty() && subject.policy.auth_options.delegates() {
-        let headers = secret.into_iter().filter(|name| **name != COOKIE);
-        let mut sources = Vec::from_iter(headers.map(header_source));
-        sources.extend(changed_cookies(first, other));
-        tables.push(passthrough(subject, &sources));
-    } else if !secret.is_empty() {
-        tables.push(subject.operation("isolate = \"credential\""));
-    }
-    if !plain.is_empty() {
-        tables.push(read_headers(subject, &plain));
-    }
-    tables.join("\n")
-}
-
-/// Scopes keys by the headers that select an account, and compares those that override a method.
-fn read_headers(subject: Subject<'_>, names: &[&HeaderName]) -> String {
-    let settings = &subject.settings;
-    let (compared, scoped): (Vec<&HeaderName>, Vec<_>) =
-        names.iter().copied().partition(|name| mentions(name.as_str(), &["method", "override"]));
-
-    let mut lines = Vec::new();
-    if !scoped.is_empty() {
-        let added = scoped.into_iter().map(|name| Source::Field(Field::Header(name.clone())));
-        let fields = settings.scope_by.iter().cloned().chain(added).map(|field| {
-            if field.header() == Some(&HOST) { "host".to_owned() } else { field.to_string() }
-        });
-        lines.push(format!("scope_by = {}", list(fields)));
-    }
-    if !compared.is_empty() {
-        let added = compared.into_iter().map(HeaderName::as_str);
-        let headers = settings.fingerprint.headers().chain(added).map(str::to_owned);
-        lines.push(format!("fingerprint.headers = {}", list(headers)));
-    }
-    defaults(&lines.join("\n"))
-}
-
-/// Rotating passthrough, with the policy's credentials and the `added` ones.
-pub(super) fn passthrough(subject: Subject<'_>, added: &[CredentialSource]) -> String {
+/// Rotating passthrough, with the policy's credentials and the `added` ones. `None` if some route
+/// needs what the present mode gives it.
+pub(super) fn passthrough(subject: Subject<'_>, added: &[CredentialSource]) -> Option<String> {
     let auth = &subject.policy.auth_options;
+    let merges_tenants =
+        auth.forward.iter().any(|forward| matches!(forward.tenant, ForwardTenant::Header(_)));
+    let suits = |route: &OperationSettings| {
+        let isolates_guests =
+            route.callers.anonymous_tenant().is_some() && route.isolate == Isolate::Credential;
+        // A natural key would run once more, in the tenant of the new callers.
+        let splits_natural_key = !auth.delegates()
+            && !route.keys.natural.is_empty()
+            && !route.callers.ignores_credentials;
+        !(vouches(route) || isolates_guests || splits_natural_key)
+    };
+    if merges_tenants || !subject.holds_everywhere(suits) {
+        return None;
+    }
+
     let sources = BTreeSet::from_iter(auth.delegated_sources().iter().chain(added));
     let from = list(sources.into_iter().map(source_name));
     let note = if auth.forward.is_some() { "    # in place of [auth.forward]" } else { "" };
-    let tenant = quoted(tenant(subject));
-    format!(
-        "[auth.passthrough]{note}\ntenant = {tenant}\nfrom = {from}\ncredentials = \"rotating\""
-    )
+    let tenant = tenant(subject);
+    let tenant_line = format!("tenant = {}", quoted(tenant));
+    let mut tables = vec![format!(
+        "[auth.passthrough]{note}\n{tenant_line}\nfrom = {from}\ncredentials = \"rotating\""
+    )];
+
+    // A guest of another tenant would run again once its retry has one of these credentials.
+    for route in subject.policy.with_unlisted().filter(|route| !route.is_exempt) {
+        if route.callers.anonymous_tenant().is_some_and(|guests| guests != tenant) {
+            tables.push(table_of(route, &tenant_line));
+        }
+    }
+    Some(tables.join("\n"))
 }
 
 /// The headers and cookies of a request that may identify its caller.
@@ -158,13 +185,6 @@ fn credentials(subject: Subject<'_>, headers: &HeaderMap) -> Vec<CredentialSourc
     sources
 }
 
-fn changed_cookies(first: &HeaderMap, other: &HeaderMap) -> Vec<CredentialSource> {
-    let first = BTreeSet::from_iter(cookies(first));
-    let other = BTreeSet::from_iter(cookies(other));
-    let names = first.symmetric_difference(&other).map(|(name, _)| String::from_utf8_lossy(name));
-    names.map(|name| CredentialSource::Cookie(name.into_owned())).collect()
-}
-
 fn source_name(source: &CredentialSource) -> String {
     match source {
         CredentialSource::Header(name) => format!("header:{name}"),
@@ -173,7 +193,7 @@ fn source_name(source: &CredentialSource) -> String {
     }
 }
 
-fn header_source(name: &HeaderName) -> CredentialSource {
+pub(super) fn header_source(name: &HeaderName) -> CredentialSource {
     CredentialSource::Header(name.to_string())
 }
 

@@ -9,11 +9,13 @@ use protocol::Millis;
 use protocol::policy::Effect;
 
 use super::ledger::Tally;
-use super::lines::{defaults, list, quoted, seconds_for, size_for};
-use super::{Entry, Subject, Symptom, callers};
+use super::lines::{inline, list, quoted, seconds_for, size_for};
+use super::{Entry, Subject, Symptom, callers, conditions};
 use crate::config::operation::{EXECUTION_MAX, SNAPSHOT_MAX};
 use crate::config::process::REQUEST_BODY_MAX;
-use crate::config::{ReplayMode, STORED_BODY_MAX, duration_text};
+use crate::config::{
+    OperationSettings, Profile, ReplayMode, Rotation, STORED_BODY_MAX, duration_text,
+};
 use crate::protocols::Protocol;
 
 const NO_REPLAY: &str = "The first client gets the response, but a retry gets 409 \
@@ -45,6 +47,7 @@ pub(super) fn entry(subject: Subject<'_>, symptom: &Symptom, tally: &Tally) -> O
         Symptom::MisspelledKey { header } => misspelled_key(subject, header),
         Symptom::UnlistedCredential { sent } => unlisted_credential(subject, sent),
         Symptom::NoReferences => no_references(subject, tally.field.as_deref()),
+        Symptom::StoredCredential => stored_credential(subject),
     }
 }
 
@@ -64,7 +67,9 @@ fn stored_refusal(subject: Subject<'_>, status: u16) -> Option<Entry> {
         rules.push(format!("\"{statuses}\" = \"{effect}\""));
     }
     rules.push(format!("\"{status}\" = \"release\""));
-    let note = if settings.body_rules.is_some() { "    # and your rules for bodies" } else { "" };
+    for (effect, conditions) in settings.body_rules.iter().flat_map(|rules| rules.published()) {
+        rules.push(format!("{effect} = {}", inline(&conditions)));
+    }
 
     Some(Entry {
         symptom: format!("The API answered {status} with Retry-After, which this policy stores."),
@@ -72,7 +77,7 @@ fn stored_refusal(subject: Subject<'_>, status: u16) -> Option<Entry> {
             "Every retry gets that {status} until the key expires, so the request never runs."
         ),
         remedy: "Release the key after this status.".into(),
-        lines: Some(subject.operation(&format!("store = {{ {} }}{note}", rules.join(", ")))),
+        lines: Some(subject.operation(&format!("store = {{ {} }}", rules.join(", ")))),
         condition: format!(
             "That is safe only if the route does no work before any {status}. If it may, write \
              \"store\" in place of \"release\", which ends this advice."
@@ -216,15 +221,33 @@ fn keeps_no_body(subject: Subject<'_>) -> bool {
 }
 
 fn json_rpc_id(subject: Subject<'_>) -> Option<Entry> {
-    (subject.settings.protocol != Protocol::JsonRpc).then(|| Entry {
+    let settings = subject.settings;
+    if settings.protocol == Protocol::JsonRpc {
+        return None;
+    }
+
+    // A route has one profile, and another one may supply its key header, scope and retention.
+    let present = settings.profile_name();
+    let is_free = present == Profile::Default.name();
+    let remedy = if is_free {
+        "Use the profile that ignores the ID, and puts the retry's ID in the replay.".to_owned()
+    } else {
+        format!(
+            "Let clients repeat the ID. The profile \"json-rpc\" ignores it, but would replace \
+             {}, and retries could then run again.",
+            quoted(present)
+        )
+    };
+    Some(Entry {
         symptom: "A retry differed from its first request only in JSON-RPC's \"id\".".into(),
         cost: "It gets key-reused instead of its result.".into(),
-        remedy: "Use the profile that ignores the ID, and puts the retry's ID in the replay."
-            .into(),
-        lines: Some(subject.operation("profile = \"json-rpc\"")),
-        condition: "That is safe if the route serves only JSON-RPC, and each new call has a new \
-            key. A batch with a key then gets 400, so check that no client sends one."
-            .into(),
+        remedy,
+        lines: is_free.then(|| subject.operation("profile = \"json-rpc\"")),
+        condition:
+            "The profile is safe if the route serves only JSON-RPC, and each new call has a \
+            new key. It does not protect a notification, which has no ID, and a batch with a key \
+            gets 400, so check that no client sends a key with either."
+                .into(),
     })
 }
 
@@ -262,8 +285,14 @@ fn misspelled_key(subject: Subject<'_>, header: &str) -> Option<Entry> {
         return None;
     }
     let headers = list(settings.headers.iter().map(HeaderName::as_str).chain([header]));
-    let mut condition =
-        "Adding it is safe if clients send a new value in it for each operation.".to_owned();
+    let is_alike = |route: &OperationSettings| {
+        route.headers == settings.headers
+            && route.relies_on_forwarded_key() == settings.relies_on_forwarded_key()
+    };
+
+    let mut condition = "Adding it is safe if clients send a new value in it for each operation, \
+        and the same value with each retry."
+        .to_owned();
     if settings.relies_on_forwarded_key() {
         condition += " Your API must also read its key from Idempotency-Key, or a request that is \
             sent again runs twice.";
@@ -272,7 +301,7 @@ fn misspelled_key(subject: Subject<'_>, header: &str) -> Option<Entry> {
         symptom: format!("A request had the header {header}, from which the policy reads no key."),
         cost: "It ran unprotected, so each retry runs again.".into(),
         remedy: "Add it to \"headers\", or set required = true to refuse such requests.".into(),
-        lines: Some(defaults(&format!("headers = {headers}"))),
+        lines: Some(subject.widest(&format!("headers = {headers}"), is_alike)),
         condition,
     })
 }
@@ -283,33 +312,67 @@ fn unlisted_credential(subject: Subject<'_>, sent: &[String]) -> Option<Entry> {
         return None;
     }
     let lines = if sent.is_empty() {
-        Some(callers::admit_guests(subject))
+        callers::admit_guests(subject)
     } else {
-        callers::extend_from(subject.policy, sent)
+        callers::extend_from(subject, sent)
     };
 
     let mut symptom = "A request with a key had none of the credentials in \"from\".".to_owned();
-    if sent.len() > 1 {
-        let names = sent.iter().filter(|name| *name != callers::ALL_COOKIES);
+    let names = Vec::from_iter(sent.iter().filter(|name| *name != callers::ALL_COOKIES));
+    if !names.is_empty() {
         symptom += &format!(" Among what it had were {}.", list(names));
     }
 
-    let mut condition = "Anyone can send such a request, so check that it came from a client of \
-        yours. \"from\" must list all that identifies a caller, and guests' keys must be random."
+    let mut remedy = "To admit it, list its header or cookie there, or give its operation a \
+        \"tenant\" if it serves guests or takes a credential in the query or the body."
         .to_owned();
+    if lines.is_none() {
+        remedy += conditions::NO_SAFE_LINE;
+    }
+
+    let consequence = match subject.policy.auth_options.rotation() {
+        Some(Rotation::Stable | Rotation::Mixed) => "a retry can run again",
+        Some(Rotation::Rotating) => "retries get 422",
+        None => "the auth endpoint is asked about it, and must not trust it",
+    };
+    let mut condition = format!(
+        "Anyone can send such a request, so check that it came from a client of yours. \"from\" \
+         must list all that identifies a caller. If it lists anything else, such as a load \
+         balancer's cookie, {consequence}."
+    );
     if lines.as_ref().is_some_and(|lines| lines.contains(callers::ALL_COOKIES)) {
         condition += " \"header:cookie\" stands for all cookies, so a retry can get 422 if one has \
             changed. Replace it with the session's cookie if you know which that is.";
     }
+    condition += &conditions::for_new_callers(subject.policy);
 
     Some(Entry {
         symptom,
         cost: "It gets 401, and never reaches the API.".into(),
-        remedy: "To admit it, list its header or cookie there, or give its operation a \"tenant\" \
-            if it serves guests or takes a credential in the query or the body."
-            .into(),
+        remedy,
         lines,
         condition,
+    })
+}
+
+fn stored_credential(subject: Subject<'_>) -> Option<Entry> {
+    // The symptom may be older than the policy.
+    let has_guests = subject.settings.callers.anonymous_tenant().is_some();
+    (has_guests && !keeps_no_body(subject)).then(|| Entry {
+        symptom: "This route admits guests, and has stored a response with Cache-Control: \
+            no-store, or with a member such as \"access_token\"."
+            .into(),
+        cost: "If that holds a credential, whoever repeats the request and its key gets it, even \
+            after the password has changed."
+            .into(),
+        remedy: "Store no body, so that a retry gets 409 response-not-replayable. If a second run \
+            does no harm, as with a login, you can set only protect = false instead."
+            .into(),
+        lines: Some(subject.operation("max_snapshot = \"0B\"")),
+        condition: "No change is needed if the responses hold no secret. Location and the headers \
+            in \"store_headers\" are stored even without a body. Responses that are already stored \
+            stay until they expire, so revoke their tokens."
+            .into(),
     })
 }
 

@@ -21,6 +21,20 @@ const ROUTINE: [&str; 9] = [
 ];
 const ROUTINE_PREFIXES: [&str; 2] = ["accept", "sec-"];
 
+/// Parts of the names of headers that a client may write anew for each attempt.
+const ATTEMPT_WORDS: [&str; 10] = [
+    "attempt",
+    "correlation",
+    "date",
+    "deadline",
+    "expir",
+    "request",
+    "retr",
+    "seq",
+    "time",
+    "trace",
+];
+
 const CREDENTIAL_WORDS: [&str; 10] =
     ["auth", "credential", "hmac", "jwt", "key", "passw", "secret", "session", "sig", "token"];
 
@@ -57,6 +71,11 @@ fn is_routine(name: &str) -> bool {
     check_compared_header(name).is_err()
         || ROUTINE.contains(&name)
         || ROUTINE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Whether a header may differ between a request and its retry, as far as its name shows.
+pub(super) fn may_vary(name: &str) -> bool {
+    is_routine(name) || mentions(name, &ATTEMPT_WORDS)
 }
 
 fn identifies_caller(name: &HeaderName, policy: &Policy) -> bool {

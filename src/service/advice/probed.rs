@@ -4,19 +4,30 @@
 use http::{HeaderMap, HeaderName};
 
 use super::lines::list;
-use super::{Entry, Subject, callers};
+use super::{Entry, Subject, callers, conditions, separation};
 
-const COMPLETE_FROM: &str = "That is safe if keys are random, and \"from\" lists every header and \
-    cookie that identifies a caller, and no other.";
+const COMPLETE_FROM: &str = "That is safe if the API authenticates every request itself, keys are \
+    random, and \"from\" lists every header and cookie that identifies a caller, and no other.";
+
+impl Entry {
+    /// Says why an entry has no lines, although others of its kind do.
+    fn explained(mut self) -> Self {
+        if self.lines.is_none() {
+            self.remedy += conditions::NO_SAFE_LINE;
+        }
+        self
+    }
+}
 
 pub(crate) fn not_admitted(subject: Subject<'_>, sent: &HeaderMap) -> Entry {
     Entry {
         symptom: "The API accepts this request, but oncegate refuses it when it has a key.".into(),
         cost: "Such a client cannot use keys.".into(),
         remedy: "If the cause is its credential, let the API judge that.".into(),
-        lines: Some(callers::admit(subject, sent)),
-        condition: COMPLETE_FROM.into(),
+        lines: callers::admit(subject, sent),
+        condition: COMPLETE_FROM.to_owned() + &conditions::for_new_callers(subject.policy),
     }
+    .explained()
 }
 
 pub(crate) fn other_error(subject: Subject<'_>, sent: &HeaderMap) -> Entry {
@@ -26,6 +37,7 @@ pub(crate) fn other_error(subject: Subject<'_>, sent: &HeaderMap) -> Entry {
         remedy: "If so, let the API judge the request.".into(),
         ..not_admitted(subject, sent)
     }
+    .explained()
 }
 
 pub(crate) fn renewed_cookie(subject: Subject<'_>) -> Entry {
@@ -33,9 +45,10 @@ pub(crate) fn renewed_cookie(subject: Subject<'_>) -> Entry {
         symptom: "The auth endpoint sets a cookie of \"from\", which no client receives.".into(),
         cost: "If that ends the old session, a key signs its user out.".into(),
         remedy: "Let the API judge each request.".into(),
-        lines: Some(callers::passthrough(subject, &[])),
+        lines: callers::passthrough(subject, &[]),
         condition: COMPLETE_FROM.into(),
     }
+    .explained()
 }
 
 /// A request with the `other` headers has got the response to one with the `first`.
@@ -43,13 +56,15 @@ pub(crate) fn replayed(subject: Subject<'_>, first: &HeaderMap, other: &HeaderMa
     Entry {
         symptom: "This request got the first request's response.".into(),
         cost: "It was reported as done, and never ran.".into(),
-        remedy: "Make the policy tell the two apart.".into(),
-        lines: Some(callers::separate(subject, first, other)),
-        condition:
-            "That is safe if a retry sends the same values in these headers. One that adds, \
-            drops or changes a header of \"scope_by\" runs again."
-                .into(),
+        remedy: "Make the policy tell the two apart, and run this command again.".into(),
+        lines: separation::separate(subject, first, other),
+        condition: "That is safe if keys are random, and a retry sends the same values in these \
+            headers. One that adds, drops or changes a header of \"scope_by\" runs again, as does \
+            one with another API key or user under \"isolate\". With passthrough, the API must \
+            authenticate every request itself."
+            .into(),
     }
+    .explained()
 }
 
 /// Like [`replayed`], for another caller's valid credential.
@@ -57,11 +72,13 @@ pub(crate) fn shared_keys(subject: Subject<'_>, first: &HeaderMap, other: &Heade
     Entry {
         symptom: "The second caller got the first caller's response.".into(),
         cost: "Its own request never ran.".into(),
-        remedy: "Set isolate = \"credential\", and make [auth] read the header that tells them \
-            apart. If they should share keys, set isolate = \"tenant\"."
-            .into(),
+        remedy:
+            "Make [auth] read the header that tells them apart, and give each its own keys. If \
+            they should share keys and responses, set isolate = \"tenant\"."
+                .into(),
         ..replayed(subject, first, other)
     }
+    .explained()
 }
 
 /// Like [`replayed`], for a request that the API refuses.

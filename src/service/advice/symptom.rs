@@ -40,6 +40,8 @@ pub(crate) enum Symptom {
     UnlistedCredential { sent: Vec<String> },
     /// A `money` operation ran without `references`.
     NoReferences,
+    /// A route that admits guests has stored a response that seems to hold a credential.
+    StoredCredential,
 }
 
 impl Symptom {
@@ -61,6 +63,7 @@ impl Symptom {
             Self::MisspelledKey { .. } => "misspelled-key",
             Self::UnlistedCredential { .. } => "unlisted-credential",
             Self::NoReferences => "no-references",
+            Self::StoredCredential => "stored-credential",
         }
     }
 }

@@ -68,6 +68,62 @@ fn advice_never_guesses_which_cookie_holds_the_session() {
 }
 
 #[test]
+fn guests_and_cookies_are_combined_only_in_one_key_space() {
+    let forward = "[auth.forward]\ntenant = 'app'\nurl = '/me'\ncaller = 'json:/id'\n";
+    let stable = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'stable'\n";
+    let rotating = &stable.replace("stable", "rotating");
+    let guests = "[[operation]]\nmatch = 'POST /basket'\ntenant = 'app'\n";
+    for (parts, admits_guests, lists_cookie) in [
+        ([forward, ""], false, true),
+        ([forward, guests], false, false),
+        ([stable, ""], true, false),
+        ([stable, "from = ['cookie:session']"], false, false),
+        ([rotating, guests], true, true),
+        ([rotating, &format!("[defaults]\nisolate = 'credential'\n{guests}")], false, false),
+    ] {
+        let policy = policy(&parts.concat());
+        let has_lines = |sent| {
+            let ledger = seen(&policy, Symptom::UnlistedCredential { sent }, 0);
+            ledger.advice(&policy)[0].entry.lines.is_some()
+        };
+        let given = (has_lines(Vec::new()), has_lines(vec!["cookie:a".to_owned()]));
+        assert_eq!(given, (admits_guests, lists_cookie), "{parts:?}");
+    }
+}
+
+/// A node of 0.9.0 shares its counts during a rolling upgrade.
+#[test]
+fn observation_of_an_older_peer_is_judged_by_todays_rules() {
+    let name = r#"advice:[[{"service":null,"path":"/orders","method":"POST"},
+        {"unlisted-credential":{"sent":["cookie:AWSALB"]}}],
+        {"last_seen":1800000000000,"measure":0,"field":null}]"#;
+    let mut ledger = Ledger::default();
+    ledger.merge(&[(name.to_owned(), 1)].into(), true);
+
+    for (mode, has_lines) in [("stable", false), ("mixed", false), ("rotating", true)] {
+        let policy = policy(&format!("[auth.passthrough]\ntenant = 'a'\ncredentials = '{mode}'"));
+        let entry = ledger.advice(&policy).remove(0).entry;
+        assert!(entry.symptom.contains("cookie:AWSALB"), "{entry:?}");
+        assert_eq!(entry.lines.is_some(), has_lines, "{entry:?}");
+    }
+}
+
+#[test]
+fn no_line_admits_unverified_callers_to_an_api_that_trusts_the_gateway() {
+    let sent = [(http::header::AUTHORIZATION, "a".parse().unwrap())].into_iter().collect();
+    for (forward, is_trusted) in
+        [("tenant_header = 'X-Tenant'", true), ("authorization = 'remove'", true), ("", false)]
+    {
+        let policy = policy(&format!("[defaults]\nforward = {{ {forward} }}"));
+        let site = &site(&policy, "/orders");
+        let subject = Subject { policy: &policy, settings: site.settings(&policy).unwrap(), site };
+        for headers in [&sent, &http::HeaderMap::new()] {
+            assert_eq!(probed::not_admitted(subject, headers).lines.is_none(), is_trusted);
+        }
+    }
+}
+
+#[test]
 fn listed_route_is_found_again_by_its_pattern() {
     for route in ["/orders/{order}/pay", "/orders/7/pay", "/{*rest}"] {
         let listed = format!("[[operation]]\nmatch = 'POST {route}'\nmoney = true");

@@ -1,6 +1,7 @@
 //! The policies of `docs/add-keys.md`, before an API whose credentials are more than a user's ID.
 
 mod advice;
+mod advised_lines;
 mod api;
 mod findings;
 mod own_keys;
