@@ -110,11 +110,19 @@ fn shared_keys(root: &Section<'_>, policy: &Policy) {
     let mut undecided = authenticated(policy).filter(|it| !it.callers.shares_keys);
     let mut warn_of = |users: &str, remedy: &str, applies: fn(&&OperationSettings) -> bool| {
         let Some(operation) = undecided.find(applies) else { return };
-        let message = format!(
+        let mut message = format!(
             "{}: {users} of one tenant share keys and can replay each other's responses; set \
              {remedy}, or isolate = \"tenant\" if that is intended",
             label(operation)
         );
+        let is_natural = |it: &&OperationSettings| !it.natural_key.is_empty();
+        if let Some(natural) = authenticated(policy).find(is_natural) {
+            message += &format!(
+                ". With separate keys, one \"natural_key\" of {} would execute once per user; keep \
+                 isolate = \"tenant\" there if several users can send it",
+                label(natural)
+            );
+        }
         warn("auth", message);
     };
     if policy.auth.trusted_header.is_some() && auth.trusted_caller.is_none() {
@@ -156,7 +164,7 @@ fn changing_credentials(root: &Section<'_>, policy: &Policy) {
         if is_stable && !operation.natural_key.is_empty() {
             let message = format!(
                 "{label}: each stable passthrough credential has its own keys, so one \
-                 \"natural_key\" executes once per credential; {REMEDY}"
+                 \"natural_key\" executes once per credential; use credentials = \"rotating\""
             );
             warn("stable-natural-key", message);
         }

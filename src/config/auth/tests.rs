@@ -215,6 +215,20 @@ fn settings_that_split_or_merge_a_users_keys_warn() {
 }
 
 #[test]
+fn no_warning_advises_splitting_a_natural_key_without_saying_so() {
+    const NATURAL: &str = "[[operation]]\nmatch = 'POST /a'\nnatural_key = ['/id']\n";
+    let warning = |text: String| {
+        let (_, warnings) = Policy::parse(&folder().path().join("policy.toml"), &text).unwrap();
+        warnings[0].message.clone()
+    };
+
+    let jwt = jwt("jwks_file = 'jwks.json'");
+    assert!(warning(format!("{jwt}{NATURAL}")).contains("would execute once per user"));
+    assert!(!warning(jwt).contains("natural_key"));
+    assert!(!warning(format!("{PASSTHROUGH}{NATURAL}")).contains("[auth.forward]"));
+}
+
+#[test]
 fn an_unlisted_passthrough_tenant_has_a_default_quota() {
     assert_eq!(policy(PASSTHROUGH).unwrap().quotas()["app"].records, Some(10_000_000));
 }

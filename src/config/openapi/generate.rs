@@ -76,6 +76,7 @@ const MONEY: &str = "
 
 const PUBLIC: &str = "\
 # DECIDE: these need no credential, so whoever repeats an anonymous request gets its response.
+# Move a route that issues tokens to an operation with max_snapshot = \"0B\" or protect = false.
 tenant = \"app\"
 ";
 
