@@ -185,6 +185,8 @@ pub struct Policy {
     views: Vec<Operation>,
     /// Indexes into `operations`, by name.
     by_name: HashMap<String, usize>,
+    /// Likewise, by the entries of `former_names`.
+    by_former_name: HashMap<String, usize>,
     /// The settings for unlisted routes.
     unlisted: Arc<OperationSettings>,
     /// The headers that name the tenant or caller to the upstream. Clients cannot set them.

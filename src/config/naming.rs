@@ -7,15 +7,18 @@ mod changes;
 mod document;
 mod former;
 mod isolation;
+mod links;
 mod paths;
 mod precedents;
 mod sets;
 #[cfg(test)]
 mod tests;
+mod workers;
 
 pub(crate) use changes::{Barrier, PolicyChange, identifies_alike};
 pub(crate) use document::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory, RULES_MAX};
 pub(crate) use former::{FormerNamings, FormerPolicy, NO_BOUNDARY, NamingEnd};
+pub(crate) use links::LinkedName;
 pub(crate) use paths::FoundSpellings;
 pub(crate) use precedents::{LookupReach, Precedent, Precedents};
 pub(crate) use sets::SetNames;

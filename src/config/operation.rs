@@ -7,6 +7,7 @@ pub(super) mod echo;
 mod effect_rules;
 mod expiry;
 pub(super) mod fingerprint;
+pub(super) mod former_names;
 pub(super) mod lint;
 pub(super) mod natural;
 pub(super) mod profile;

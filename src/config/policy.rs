@@ -30,7 +30,7 @@ use self::reserved::is_reserved;
 use self::services::Services;
 use super::OperationSettings;
 use super::encryption::EncryptionPolicy;
-use super::operation::lint;
+use super::operation::{former_names, lint};
 use super::syntax::diagnostic::{ConfigError, Diagnostic, Diagnostics, Validation};
 use super::syntax::file::document;
 use super::syntax::limits;
@@ -142,6 +142,9 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
     let tenant_headers: HashSet<_> = forwarded.chain(auth_options.trusted_caller.clone()).collect();
     let by_name =
         operations.iter().enumerate().map(|(index, it)| (it.name.clone(), index)).collect();
+    let by_former_name = operations.iter().enumerate().flat_map(|(index, operation)| {
+        operation.former_names().iter().map(move |name| (name.clone(), index))
+    });
     Some(Policy {
         protect: protect?.value,
         rate_limit: limited?,
@@ -165,6 +168,7 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
         audit_retention: audit_retention?,
         folder: section.findings.file().parent().unwrap_or(Path::new("")).to_owned(),
         by_name,
+        by_former_name: by_former_name.collect(),
         routes: routes::Routes::new(&operations, &unlisted),
         views: operations.iter().map(|it| it.view.clone()).collect(),
         operations: operations.into_iter().map(Into::into).collect(),
@@ -211,10 +215,12 @@ fn operations(
     let Some(tables) = section.tables("operation", "[[operation]]", defaults_table) else {
         return (unlisted, (!section.has("operation")).then(Vec::new));
     };
-    let read: Vec<(Range<usize>, Option<OperationSettings>)> = tables
+    let declared = Vec::from_iter(tables.iter().map(former_names::read));
+    let mut read: Vec<(Range<usize>, Option<OperationSettings>)> = tables
         .into_iter()
         .map(|mut table| (table.at.clone(), operation::listed(&mut table)))
         .collect();
+    former_names::assign(section, services, &declared, &mut read);
     let whole: Vec<(Range<usize>, &Operation)> =
         read.iter().filter_map(|(at, it)| it.as_ref().map(|it| (at.clone(), &it.view))).collect();
     services.check(section, &read);

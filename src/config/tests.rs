@@ -10,6 +10,7 @@ use super::*;
 mod documented;
 mod edge;
 mod fingerprint;
+mod former_names;
 mod homes;
 mod natural_keys;
 mod profiles;

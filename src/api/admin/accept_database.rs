@@ -97,7 +97,8 @@ pub(in crate::api) async fn accept_database(
     request: Request,
 ) -> Result<Response, Problem> {
     let mut call = Call::receive(&api, request, Role::Operator).await?;
-    let body: AcceptDatabaseBody = extract::body(&call.body)?;
+    let mut body: AcceptDatabaseBody = extract::body(&call.body)?;
+    body.operation = api.policy.current_name(&body.operation).into_owned();
     body.validate(&api)?;
 
     let waiting = body.find_waiting(&api).await?;

@@ -195,7 +195,9 @@ pub(in crate::api) async fn end_quarantine(
     if is_whole {
         end_whole(&api.backend, quarantine, &end, call.deadline).await?;
     } else if continues.is_empty() {
-        end_scopes(&api.backend, vec![scope(body.operation.clone())], call.deadline).await?;
+        let operation =
+            body.operation.as_deref().map(|it| api.policy.current_name(it).into_owned());
+        end_scopes(&api.backend, vec![scope(operation)], call.deadline).await?;
     } else {
         let scopes = ended.into_iter().map(|it| scope(Some(it.operation))).collect();
         end_scopes(&api.backend, scopes, call.deadline).await?;

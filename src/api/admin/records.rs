@@ -33,7 +33,7 @@ use crate::api::claims::outcome::rendered;
 use crate::api::extract;
 use crate::api::record_view::{RecordView, time, unnamed_operation, view};
 use crate::auth::admin::Principal;
-use crate::config::Role;
+use crate::config::{Policy, Role};
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
 use crate::service::details::Details;
@@ -261,7 +261,9 @@ pub(super) fn with_match(
 ) -> Option<()> {
     let target =
         named(&api.policy, name.clone()).ok().filter(|it| admin.may_access(&it.scope.tenant))?;
-    item(api, &target, api.backend.time(), record).filter(|it| it.matches(query)).map(then)
+    item(api, &target, api.backend.time(), record)
+        .filter(|it| it.matches(query, &api.policy))
+        .map(then)
 }
 
 /// Returns the indeterminate records that match, and the cursor at which to continue.
@@ -329,13 +331,18 @@ impl Item<'_> {
     }
 
     /// Applies the filters other than the values that are searched for.
-    fn matches(&self, query: &ListQuery) -> bool {
+    fn matches(&self, query: &ListQuery, policy: &Policy) -> bool {
         let Self { named, details, .. } = self;
         let is = |wanted: &Option<String>, value: Option<&str>| {
             wanted.is_none() || wanted.as_deref() == value
         };
+        let is_operation = |wanted: &str| {
+            named
+                .operation
+                .is_some_and(|own| policy.current_name(own) == policy.current_name(wanted))
+        };
         is(&query.tenant, Some(named.tenant))
-            && is(&query.operation, named.operation)
+            && query.operation.as_deref().is_none_or(is_operation)
             && is(&query.cause, details.cause)
             && is(&query.step, self.failing_step())
             && is(&query.state, Some(self.record.state))

@@ -152,7 +152,7 @@ pub(super) async fn prepare(api: &Api, call: Call) -> Result<ClaimRequest, Probl
     let Call { identity, origin, body, deadline, is_retry, .. } = call;
     let reservation = api.memory.for_workers(&identity.tenant).for_new_work();
     let (named, wanted) = offload::run(body.len(), move || parse(&body, reservation)).await?;
-    let traffic = api.traffic.of(&named.operation);
+    let traffic = api.traffic.of(&api.policy.current_name(&named.operation));
     let located = locate(api, &identity, named, is_retry, deadline).await;
     let Located { record, store, subject, .. } = located.map_err(|it| traffic.failed(it))?;
     let policy = Arc::clone(&api.policy);

@@ -127,10 +127,17 @@ impl PolicyChange<'_> {
         };
         let has_unlisted = old.protect == Protect::Keyed;
         let named = old.with_unlisted().filter(|it| has_unlisted || it.route.is_some());
-        let operations: BTreeSet<_> =
+        let mut operations: BTreeSet<_> =
             named.filter(|it| is_kept(it)).map(|it| it.name.clone()).collect();
+
+        // A former name takes its records from a listed operation, or from the unlisted ones.
+        let redirected = self.redirected_names();
+        let sources = redirected.iter().filter_map(|name| old.listed_as(name));
+        operations.extend(sources.map(|source| source.name.clone()));
+
         let routes = routes().map(Route::to_string);
-        let listed = added.iter().map(|it| it.name.clone()).chain(routes);
+        let names = added.iter().map(|it| &it.name).chain(redirected);
+        let listed = names.cloned().chain(routes);
         let is_separate = has_unlisted && !operations.contains("");
         let listed: BTreeSet<_> = listed.filter(|_| is_separate).collect();
         (!operations.is_empty() || !listed.is_empty()).then(|| FormerRules {
@@ -204,7 +211,9 @@ impl PolicyChange<'_> {
         let listed = old.operations().iter().filter_map(|operation| {
             Some((operation, new.successor(&old.named(&operation.name)?)?.operation))
         });
-        let unlisted = new.with_unlisted().filter(|it| !old.by_name.contains_key(&it.name));
+        let unlisted = new.with_unlisted().filter(|it| {
+            !old.by_name.contains_key(&it.name) || self.shares_name(old.defaults(), it)
+        });
         let unlisted = unlisted.filter(|_| old.protect == Protect::Keyed);
         let pairs = listed.chain(unlisted.map(|successor| (old.unlisted(), &successor.view)));
         let raised = pairs.filter(|(old, new)| new.retention > old.retention);
@@ -318,6 +327,8 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         // Parts of its identity.
         aliases: _,
         is_exempt: _,
+        // Compared below, where an empty list equals none.
+        former_names: _,
         keys,
         is_key_scoped,
         scope_by,
@@ -340,6 +351,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         resume: _,
     } = old;
     keys.are_kept_by(&new.keys)
+        && old.former_names() == new.former_names()
         && old.names_by_graphql() == new.names_by_graphql()
         // The profile passes notifications, which may have records.
         && (protocol.has_envelope() || !new.protocol.has_envelope())

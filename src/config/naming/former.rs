@@ -271,7 +271,8 @@ impl Policy {
     }
 
     /// The operation that takes the requests of another policy's `route`: the one with its name,
-    /// or else with its method and path. `None` if they are not protected.
+    /// or else with its method and path, or else the last of a chain of declared renames. `None` if
+    /// they are not protected.
     pub(crate) fn successor<'a>(&'a self, route: &RouteMatch<'_>) -> Option<RouteMatch<'a>> {
         let service = route.service.and_then(|it| self.services.names().get(it).copied());
         let Some(pattern) = &route.operation.route else {
@@ -280,8 +281,14 @@ impl Policy {
             return self.named(&route.name).or_else(without_service);
         };
         let same_name = self.named(&route.name).filter(|it| it.listed);
-        let same_route = || self.matching_in(service, pattern.method(), pattern.path());
-        Some(same_name.unwrap_or_else(same_route)).filter(|it| self.honours(it))
+        let otherwise = || {
+            let same_route = self.matching_in(service, pattern.method(), pattern.path());
+            if same_route.listed {
+                return same_route;
+            }
+            self.declared_successor(&route.name).unwrap_or(same_route)
+        };
+        Some(same_name.unwrap_or_else(otherwise)).filter(|it| self.honours(it))
     }
 
     /// The settings for an operation's name in a record or a grant. If only a former policy lists

@@ -86,7 +86,7 @@ impl PolicyChange<'_> {
         let isolated = new.iter().filter(|(it, ..)| isolates(it));
         let successions = isolated.map(|(new, new_shape, is_added)| {
             let predecessors = old.iter().filter(|(old, old_shape, is_removed)| {
-                old.name == new.name
+                self.shares_name(old, new)
                     || old_shape == new_shape
                     || ((*is_added || *is_removed) && may_overlap(old, new))
             });

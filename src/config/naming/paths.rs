@@ -63,7 +63,10 @@ impl FormerPolicy {
             paths.extend(unusual.filter(|it| is_same(it)).take(LOOKUPS_MAX).cloned());
         }
         let change = PolicyChange { old: &self.policy, new: active };
-        paths.extend(change.moved_from(route.settings).and_then(spell));
+        let links = active.linked_names(&route.name, self);
+        let names = links.iter().map(|link| &link.name).chain([&route.settings.name]);
+        let moved = names.filter_map(|name| change.moved_from(name, route.settings));
+        paths.extend(moved.filter_map(spell));
         paths.retain(|it| it != sent);
         paths.sort_unstable();
         paths.dedup();
@@ -153,16 +156,16 @@ impl FoundSpellings {
 }
 
 impl<'a> PolicyChange<'a> {
-    /// The former route of `new`, if it has kept its name and no other operation has either route.
-    fn moved_from(&self, new: &OperationSettings) -> Option<&'a Route> {
-        let old = &self.old.operations[*self.old.by_name.get(&new.name)?];
+    /// The route that `new` had under `name`, if no other operation has either route.
+    fn moved_from(&self, name: &str, new: &OperationSettings) -> Option<&'a Route> {
+        let old = self.old.listed_as(name)?;
         let (from, to) = old.route.as_ref().zip(new.route.as_ref()).filter(|it| it.0 != it.1)?;
-        let is_taken = |policy: &Policy, route: &Route| {
-            let others = policy.listed().filter(|it| it.name != new.name);
-            let mut others = others.filter(|it| it.service == new.service);
+        let is_taken = |policy: &Policy, own: &OperationSettings, route: &Route| {
+            let others = policy.listed().filter(|it| it.name != own.name);
+            let mut others = others.filter(|it| it.service == own.service);
             others.any(|it| it.routes().any(|it| it.ambiguous_with(route)))
         };
-        (!is_taken(self.new, from) && !is_taken(self.old, to)).then_some(from)
+        (!is_taken(self.new, new, from) && !is_taken(self.old, old, to)).then_some(from)
     }
 
     /// A warning for each operation that may have moved without taking its keys along.
@@ -173,7 +176,10 @@ impl<'a> PolicyChange<'a> {
                 routes.any(|it| it.ambiguous_with(route))
             };
             let protected = policy.listed().filter(|it| !it.is_exempt);
-            let unknown = protected.filter(|it| !other.by_name.contains_key(&it.name));
+            let is_known =
+                |name: &String| other.by_name.contains_key(name) || other.is_former_name(name);
+            let unknown = protected
+                .filter(|it| !is_known(&it.name) && !it.former_names().iter().any(is_known));
             unknown.filter_map(|it| it.route.as_ref()).filter(|it| !is_kept(it)).collect()
         }
         let added = only_in(self.new, self.old);

@@ -150,7 +150,7 @@ impl<'a> PolicyChange<'a> {
             |old: &OperationSettings| !self.new.with_unlisted().any(|it| has_same_route(old, it));
         let is_source = |old: &&OperationSettings| {
             // Workers name the operation instead of a route.
-            old.name == new.name
+            self.shares_name(old, new)
                 || has_same_route(old, new)
                 || (may_overlap(old, new) && (is_added || is_removed(old)))
         };

@@ -149,6 +149,20 @@ fn raised_retention_is_recorded_for_the_successor() {
 }
 
 #[test]
+fn former_name_keeps_its_own_records_and_raises_their_retention() {
+    let other = operation("POST /b", "name = 'b'");
+    let plain = other + &operation("POST /a", "name = 'a'\nmoney = true");
+    let declared = format!("{plain}former_names = ['old']");
+    for (before, after) in [(&plain, &declared), (&declared, &plain)] {
+        assert_eq!(kept(before, after, &["a", "old", "b", "job"]), ["a", "old"], "{after}");
+    }
+
+    let raised = history(&[&plain, &declared]).0.namings.remove(0).raised;
+    assert_eq!(Vec::from_iter(raised), ["a"]);
+    assert!(history(&[&declared, &format!("{declared}\nlease = '9s'")]).0.encode().is_empty());
+}
+
+#[test]
 fn revoking_an_api_key_needs_no_barrier_and_moving_one_does() {
     let before = tenant("a", "web", "ab");
     assert!(!history(&[&before, &tenant("a", "web", "b")]).1);

@@ -31,6 +31,8 @@ pub(crate) struct OperationSettings {
     pub(crate) view: Operation,
     /// The other routes of its handler.
     pub(crate) aliases: Vec<Route>,
+    /// Its other names as workers send them, if it has the setting.
+    pub(crate) former_names: Option<Vec<String>>,
     /// Whether `protect` is false, so that keys have no effect.
     pub(crate) is_exempt: bool,
     /// `natural_key` and `key_from`.
@@ -120,6 +122,7 @@ impl OperationSettings {
             view: view?,
             callers,
             aliases: Vec::new(),
+            former_names: None,
             is_exempt: false,
             service: None,
             references: references?,

@@ -136,7 +136,8 @@ impl Disabled {
     fn add_operation(&mut self, operation: &DeValue<'_>) {
         let text = |name: &str| operation.get(name)?.get_ref().as_str();
         let route = text("match").and_then(|matched| Route::parse(matched).ok());
-        self.all_operations |= operation.get("aliases").is_some();
+        // Its other routes and names must not pass for unlisted ones.
+        self.all_operations |= operation.get("aliases").or(operation.get("former_names")).is_some();
         match text("name").or(text("match")).zip(route) {
             Some((name, route)) => self.operations.push((name.to_owned(), route)),
             None => self.all_operations = true,

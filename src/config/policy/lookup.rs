@@ -1,5 +1,6 @@
 //! Looks up operations and derived settings in a policy.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use cluster::Quota;
 use http::{HeaderMap, Method};
 
 use super::lookalikes::Lookalikes;
+use super::services::qualify;
 use crate::admission::Rivals;
 use crate::config::operation::lint;
 use crate::config::{
@@ -87,17 +89,17 @@ impl Policy {
         RouteMatch { name: name.into(), listed: false, ..self.of_listed(&self.unlisted) }
     }
 
-    /// Looks up an operation for the claims API: a listed name, `METHOD /path`, or a custom name,
-    /// which gets the default settings. Returns `None` if the name is invalid or the operation is
-    /// not protected. The prefix `SERVICE:` selects a service.
+    /// Looks up an operation for the claims API: a listed or former name, `METHOD /path`, or a
+    /// custom name, which gets the default settings. Returns `None` if the name is invalid or the
+    /// operation is not protected. The prefix `SERVICE:` selects a service.
     pub fn named<'a>(&'a self, name: &str) -> Option<RouteMatch<'a>> {
-        let listed = self.by_name.get(name);
+        let listed = self.listed_as(name);
         let (service, name) = self.services.split(name);
         if name.len() > OPERATION_BYTES_MAX {
             return None;
         }
-        if let Some(&index) = listed.or_else(|| self.by_name.get(name)) {
-            let matched = self.of_listed(&self.operations[index]).within(service);
+        if let Some(settings) = listed {
+            let matched = self.of_listed(settings).within(service);
             return self.honours(&matched).then_some(matched);
         }
         let matched = match route::parse_unlisted(name) {
@@ -111,6 +113,49 @@ impl Policy {
         self.honours(&matched).then_some(matched)
     }
 
+    /// The operation that has `name` as its name or as a former one.
+    pub(in crate::config) fn listed_as(&self, name: &str) -> Option<&Arc<OperationSettings>> {
+        let index = self.by_name.get(name).or_else(|| self.renamed_from(name));
+        let index = index.or_else(|| self.by_name.get(self.services.split(name).1))?;
+        Some(&self.operations[*index])
+    }
+
+    /// The index of the operation that declares `name` as a former one.
+    fn renamed_from(&self, name: &str) -> Option<&usize> {
+        if self.by_former_name.is_empty() || self.by_name.contains_key(name) {
+            return None;
+        }
+        let of_all_services = || {
+            let index = self.by_former_name.get(self.services.split(name).1)?;
+            self.operations[*index].service.is_none().then_some(index)
+        };
+        self.by_former_name.get(name).or_else(of_all_services)
+    }
+
+    /// Whether an operation has `name` in its `former_names`.
+    pub(crate) fn is_former_name(&self, name: &str) -> bool {
+        self.renamed_from(name).is_some()
+    }
+
+    /// Replaces a former name with its operation's name. Any other stays as it is.
+    pub(crate) fn current_name<'a>(&'a self, name: &'a str) -> Cow<'a, str> {
+        if self.is_former_name(name) { self.of_record(name).name } else { name.into() }
+    }
+
+    /// All names of the operation that `name` denotes, if it has former ones.
+    pub(in crate::config) fn names_of(&self, name: &str) -> BTreeSet<String> {
+        let route = (!self.by_former_name.is_empty()).then(|| self.named(name)).flatten();
+        let Some(route) = route.filter(|route| !route.settings.former_names().is_empty()) else {
+            return BTreeSet::new();
+        };
+
+        // An operation of all services has separate keys, and names, in each.
+        let spellings = |name: &String| [name.clone(), qualify(route.service, name.clone())];
+        let former = route.settings.former_names().iter().flat_map(spellings);
+        let former = former.filter(|name| self.current_name(name) == route.name);
+        former.chain([route.name.to_string()]).collect()
+    }
+
     /// Whether keys have an effect on one of this policy's operations.
     pub(crate) fn honours(&self, route: &RouteMatch<'_>) -> bool {
         if route.listed { !route.settings.is_exempt } else { self.protect == Protect::Keyed }
@@ -120,7 +165,8 @@ impl Policy {
     /// defaults.
     pub fn of_record<'a>(&'a self, name: &str) -> RouteMatch<'a> {
         let (service, rest) = self.services.split(name);
-        let matched = self.named(name).filter(|matched| matched.service == service);
+        let is_meant = |it: &RouteMatch<'_>| it.service == service || self.is_former_name(name);
+        let matched = self.named(name).filter(is_meant);
         matched.unwrap_or_else(|| self.of_unlisted(rest.to_owned()).within(service))
     }
 

@@ -1,7 +1,7 @@
 //! The scopes that follow from a policy alone. Others contain a part of a request, such as its
 //! caller or its sub-account.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use protocol::Scope;
 
@@ -25,7 +25,10 @@ impl Policy {
         let fixed = self.with_former().flat_map(Self::fixed_tenants);
         let all = fixed.chain(self.tenants.iter().map(|listed| &*listed.name));
         let tenants = tenant.map_or_else(|| all.take(limit).collect(), |tenant| vec![tenant]);
-        let routes = Vec::from_iter(self.with_former().flat_map(|it| it.known_routes(operation)));
+
+        let mut names = BTreeSet::from_iter(operation.map(str::to_owned));
+        self.add_linked_names(&mut names);
+        let routes = Vec::from_iter(self.with_former().flat_map(|it| it.known_routes(&names)));
 
         let mut scopes = HashSet::new();
         for tenant in tenants {
@@ -39,9 +42,10 @@ impl Policy {
         scopes
     }
 
-    fn known_routes(&self, operation: Option<&str>) -> Vec<RouteMatch<'_>> {
-        if let Some(operation) = operation {
-            return vec![self.of_record(operation)];
+    /// The operations with these names, or without any names all that have known scopes.
+    fn known_routes(&self, names: &BTreeSet<String>) -> Vec<RouteMatch<'_>> {
+        if !names.is_empty() {
+            return names.iter().map(|name| self.of_record(name)).collect();
         }
 
         let mut routes = Vec::from_iter(self.operations.iter().map(|it| self.of_listed(it)));

@@ -28,6 +28,8 @@ pub(super) struct Candidate {
     pub(super) targets: Vec<String>,
     /// See [`Reading::is_other_path`].
     pub(super) is_other_path: bool,
+    /// See [`Reading::linked_since`].
+    pub(super) linked_since: Option<NamingEnd>,
     /// Whether a catch-all named it, although the request now has another operation.
     pub(super) is_of_catch_all: bool,
     /// The ends of the rules, the owner of the API key and the home that named it, oldest first.
@@ -50,6 +52,7 @@ impl Candidate {
             service: None,
             targets: Vec::new(),
             is_other_path: false,
+            linked_since: None,
             is_of_catch_all: false,
             ends,
             predates_owner: false,
@@ -59,6 +62,13 @@ impl Candidate {
 
     pub(super) fn is_current(&self) -> bool {
         self.ends[0] == NamingEnd::OPEN
+    }
+
+    /// Orders records by when the request could first find them. A record that it had before
+    /// `former_names` joined another to it stays its own, since its worker may hold a grant.
+    pub(super) fn seniority(&self) -> (NamingEnd, bool, [NamingEnd; 3]) {
+        let since = self.linked_since.map_or(self.ends[0], |since| since.max(self.ends[0]));
+        (since, self.linked_since.is_some(), self.ends)
     }
 
     /// Only a generation up to this fence was started under this name.
@@ -117,6 +127,7 @@ pub(super) async fn candidates(
                     service: route.service.map(str::to_owned),
                     targets: Vec::from_iter(target.map(str::to_owned)),
                     is_other_path: reading.is_other_path,
+                    linked_since: reading.linked_since,
                     is_of_catch_all,
                     ends: *ends,
                     predates_owner:

@@ -4,7 +4,7 @@ use http::Method;
 
 use super::call::Call;
 use super::record::Subject;
-use crate::config::naming::FormerPolicy;
+use crate::config::naming::{FormerPolicy, LinkedName, NamingEnd};
 use crate::config::{Policy, RouteMatch, parse_unlisted};
 use crate::service::claim_input::HttpRequest;
 
@@ -15,6 +15,8 @@ pub(super) struct Reading<'a> {
     pub(super) request: Option<HttpRequest>,
     /// Whether it assumes that the first attempt had another path than this one.
     pub(super) is_other_path: bool,
+    /// If the operation is another of the request's names, [since when](LinkedName::since).
+    pub(super) linked_since: Option<NamingEnd>,
 }
 
 /// The readings of the request by the active policy, or by its former policy number `index`.
@@ -24,7 +26,7 @@ pub(super) fn readings<'a>(
     subject: &Subject,
 ) -> Vec<Reading<'a>> {
     let former = index.map(|index| &active.former.policies()[index]);
-    let own = |route| Reading { route, request: None, is_other_path: false };
+    let own = |route| Reading { route, request: None, is_other_path: false, linked_since: None };
     let mut readings = match (subject, former) {
         (Subject::Request(request), None) => vec![own(request.route(active))],
         (Subject::Call(call), None) => Vec::from_iter(active.named(&call.operation).map(own)),
@@ -60,9 +62,43 @@ pub(super) fn of_request<'a>(
     let readings = own.into_iter().chain(others).enumerate().map(|(position, mut request)| {
         let route = request.route(&former.policy);
         request.spell(&route);
-        Reading { route, request: Some(request), is_other_path: position >= first_other }
+        let is_other_path = position >= first_other;
+        Reading { route, request: Some(request), is_other_path, linked_since: None }
     });
-    readings.collect()
+    let mut readings = Vec::from_iter(readings);
+
+    // The gateway shares its keys with the workers of its operation, under any of their names.
+    if active.links_names() {
+        let links = active.linked_names(&request.route(active).name, former);
+        add_linked(&mut readings, &former.policy, &links, |route| {
+            let mut request = request.clone();
+            request.spell(&route);
+            Reading { route, request: Some(request), is_other_path: false, linked_since: None }
+        });
+    }
+    readings
+}
+
+/// Adds a reading for each of the `links` that leads to a further operation of `policy`.
+fn add_linked<'a>(
+    readings: &mut Vec<Reading<'a>>,
+    policy: &'a Policy,
+    links: &[LinkedName],
+    reading: impl Fn(RouteMatch<'a>) -> Reading<'a>,
+) {
+    for link in links {
+        let Some(route) = policy.named(&link.name) else { continue };
+        if readings.iter().any(|known| !known.is_other_path && known.route.name == route.name) {
+            continue;
+        }
+
+        for other_path in readings.iter_mut().filter(|known| known.route.name == route.name) {
+            other_path.linked_since = Some(link.since);
+        }
+        // Other paths come last, where they are merged into the reading with the same record.
+        let position = readings.iter().take_while(|known| !known.is_other_path).count();
+        readings.insert(position, Reading { linked_since: Some(link.since), ..reading(route) });
+    }
 }
 
 /// The call may have been written for the former policy or for the active one.
@@ -71,29 +107,64 @@ fn of_call<'a>(active: &Policy, former: &'a FormerPolicy, call: &Call) -> Vec<Re
     let reading = |route: RouteMatch<'a>, path: Option<&str>| {
         let mut request = call.request().map(|it| it.at(path.unwrap_or(it.path())));
         request.iter_mut().for_each(|it| it.spell_in_call(policy, &route));
-        Reading { route, request, is_other_path: path.is_some() }
+        Reading { route, request, is_other_path: path.is_some(), linked_since: None }
     };
     let mut readings = Vec::from_iter(policy.named(&call.operation).map(|it| reading(it, None)));
-    let Some(successor) = active.named(&call.operation).filter(RouteMatch::has_route) else {
-        return readings;
+    let links = active.linked_names(&call.operation, former);
+
+    if let Some(successor) = active.named(&call.operation).filter(RouteMatch::has_route) {
+        for (route, path) in by_route(active, former, call, &successor) {
+            if path.is_some() || readings.iter().all(|known| known.route.name != route.name) {
+                let since = || routed_since(active, former, call, &successor);
+                let linked_since = path.is_none().then(since);
+                readings.push(Reading { linked_since, ..reading(route, path.as_deref()) });
+            }
+        }
+    }
+
+    add_linked(&mut readings, policy, &links, |route| reading(route, None));
+    readings
+}
+
+/// The end of the last naming, from `former` on, in which the call's name did not have the route of
+/// its `successor`.
+fn routed_since(
+    active: &Policy,
+    former: &FormerPolicy,
+    call: &Call,
+    successor: &RouteMatch<'_>,
+) -> NamingEnd {
+    let lacks_route = |later: &&FormerPolicy| {
+        let named = later.policy.named(&call.operation);
+        named.is_none_or(|named| named.operation.route != successor.operation.route)
     };
+    let mut newest_first = active.former.policies().iter().take_while(|it| it.id > former.id);
+    newest_first.find(lacks_route).unwrap_or(former).end()
+}
+
+/// The former operations with the route of the call's `successor`, and then those with another path
+/// of it, each with that path.
+fn by_route<'a>(
+    active: &Policy,
+    former: &'a FormerPolicy,
+    call: &Call,
+    successor: &RouteMatch<'_>,
+) -> Vec<(RouteMatch<'a>, Option<String>)> {
+    let policy = &*former.policy;
     let service = successor.service.and_then(|it| policy.services.names().get(it).copied());
     let pattern = successor.operation.route.as_ref().map(|it| (it.method().clone(), it.path()));
     let same_route = pattern.as_ref().map(|(method, it)| policy.matching_in(service, method, it));
     // The name of a service that the policy lacks is not part of the operation's name.
     let unprefixed = successor.service.and_then(|_| policy.named(successor.name_in_policy()));
     let routes = [same_route, unprefixed, call.route_of_request(policy, service)];
-    for route in routes.into_iter().flatten() {
-        if readings.iter().all(|known| known.route.name != route.name) {
-            readings.push(reading(route, None));
-        }
-    }
+    let mut routes = Vec::from_iter(routes.into_iter().flatten().map(|route| (route, None)));
+
     let sent: Option<(Method, &str)> = call.request().map(|it| (it.method.clone(), it.path()));
     let named = || parse_unlisted(active.services.split(&call.operation).1);
     if let Some((method, sent)) = sent.or_else(named).or(pattern) {
         for path in former.other_paths(active, successor.service, &method, sent) {
-            readings.push(reading(policy.matching_in(service, &method, &path), Some(&path)));
+            routes.push((policy.matching_in(service, &method, &path), Some(path)));
         }
     }
-    readings
+    routes
 }

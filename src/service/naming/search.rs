@@ -56,15 +56,19 @@ impl Search<'_> {
             found.iter().all(|(it, ..)| it.is_other_path || it.record.name != own.record.name)
         };
         let rank = |(it, ..): &Hit<'_>| {
-            (it.is_current(), is_guess(it), it.predates_owner, it.ends, it.is_revoked)
+            (it.is_current(), is_guess(it), it.predates_owner, it.seniority(), it.is_revoked)
         };
         let newest = found.iter().map(|(.., generation)| *generation).max();
         if let Some(oldest) = found.iter().min_by_key(|it| rank(it)) {
+            // With `scope = "account"`, the names of one operation may all lead to the same record.
+            let has_link = found.iter().any(|(it, ..)| it.linked_since.is_some());
             let is_equal = |it: &&Hit<'_>| {
-                (rank(it), &it.0.record.name, &it.1)
-                    == (rank(oldest), &oldest.0.record.name, &oldest.1)
+                (&it.0.record.name, &it.1) == (&oldest.0.record.name, &oldest.1)
+                    && (has_link || rank(it) == rank(oldest))
             };
-            let equals = Vec::from_iter(found.iter().filter(is_equal));
+            let mut equals = Vec::from_iter(found.iter().filter(is_equal));
+            equals.sort_by_key(|it| rank(it));
+
             if is_guess(oldest.0) || self.evaded_isolation(oldest.0, &subject) {
                 refuse_if_shared(oldest.0, current.as_ref().ok())?;
             }
@@ -74,8 +78,14 @@ impl Search<'_> {
             let is_superseded = is_restored
                 && newest.max(self.current_generation(current.as_ref().ok()).await?)
                     > Some(oldest.2);
+
+            // The key was used under two names before they were joined, so the other record may
+            // have its effect. A released record then gives way, and no other is taken over.
+            let has_rival =
+                has_link && found.iter().any(|(it, ..)| it.record.name != oldest.0.record.name);
+            let grants_nothing = is_superseded || has_rival;
             return self
-                .former((oldest, floor), is_superseded, current.ok(), subject)
+                .former((oldest, floor), grants_nothing, current.ok(), subject)
                 .await
                 .map(Ok);
         }
@@ -257,11 +267,11 @@ impl Search<'_> {
         Ok(self.status(&candidate, current.name.home()).await?.generation)
     }
 
-    /// Hands the request to a former record. One that `is_superseded` grants nothing.
+    /// Hands the request to a former record.
     async fn former(
         &self,
         ((found, set, _), floor): (Hit<'_>, Option<Fence>),
-        is_superseded: bool,
+        grants_nothing: bool,
         current: Option<NamedRecord>,
         subject: Subject,
     ) -> Result<Located, Problem> {
@@ -276,7 +286,7 @@ impl Search<'_> {
                           retry with a valid credential";
             return Err(unauthenticated(detail).may_have_executed());
         }
-        let takeover = !is_superseded
+        let takeover = !grants_nothing
             && (found.is_current()
                 || self.may_take_over(found, current.as_ref(), &subject).await?);
         let floor = floor.unwrap_or(Fence::new(0, 0));

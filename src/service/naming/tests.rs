@@ -1,5 +1,7 @@
 //! Checks which record decides a key after its policy has changed.
 
+mod former_names;
+
 use protocol::internal::{Command, Outcome};
 use protocol::response::{StoredBody, StoredResponse};
 use protocol::{Millis, RecordName};

@@ -35,6 +35,7 @@ pub(crate) fn revived_access(active: &str, earlier: &str) -> (Vec<String>, Vec<S
             | ["sso", "ca_file"] => false,
             ["admin" | "auth" | "sso", ..]
             | ["tenant", "name" | "credentials", ..]
+            | ["operation", "former_names"]
             | ["operation" | "defaults", "tenant" | "second_approval" | "match" | "aliases"] => {
                 true
             }
@@ -87,6 +88,8 @@ impl Difference {
                 (is_added && setting == "match")
                     || !["tenant", "second_approval"].iter().any(|it| self.sets_beside(path, it))
             }
+            // The records of a former name gain or lose the operation's second approval.
+            ["operation", "former_names"] => !self.sets_beside(path, "second_approval"),
             ["operation" | "defaults", setting, ..] => HANDLING.split(' ').any(|it| it == setting),
             _ => false,
         };
@@ -163,6 +166,16 @@ mod tests {
             assert_eq!(widened_access(&other, base), [setting]);
         }
         assert_eq!(widened_access("", "[[operation]]\nmatch = 'POST /a'\nlease = '9s'"), [""; 0]);
+    }
+
+    #[test]
+    fn former_name_needs_consent_only_beside_a_second_approval() {
+        for (setting, expected) in [("money = true", 0), ("second_approval = true", 1)] {
+            let plain = format!("[[operation]]\nmatch = 'POST /a'\n{setting}\n");
+            let declared = format!("{plain}former_names = ['old']");
+            assert_eq!(widened_access(&declared, &plain).len(), expected, "{setting}");
+            assert_eq!(revived_access(&declared, &plain).0.len(), expected, "{setting}");
+        }
     }
 
     #[test]

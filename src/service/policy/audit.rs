@@ -11,8 +11,8 @@ const LINES_MAX: usize = 25;
 const LINE_BYTES_MAX: usize = 160;
 
 /// The settings whose values are listed. Any other may hold a secret or its digest.
-const PUBLIC_SETTINGS: &str = "group home match mode money name on_unknown protect required \
-    journal resume_auth resume_for retention role second_approval tenants use";
+const PUBLIC_SETTINGS: &str = "former_names group home match mode money name on_unknown protect \
+    required journal resume_auth resume_for retention role second_approval tenants use";
 
 /// What the entry records beyond the author's name and the change.
 #[derive(Clone, Debug, Default)]

@@ -147,15 +147,19 @@ impl<'a> Census<'a> {
 
     fn add(&mut self, group: &CensusGroup, count: RecordCount) {
         let mut is_counted = false;
-        for former in
-            self.policy.former.policies().iter().filter(|it| group.boundary <= it.boundary)
-        {
+
+        // A later policy may be the only link from the records' name to the one that workers send.
+        let mut names = BTreeSet::from([group.operation.clone()]);
+        let oldest_first = self.policy.former.policies().iter().rev();
+        for former in oldest_first.filter(|it| group.boundary <= it.boundary) {
+            let needed = Vec::from_iter(names.iter().flat_map(|name| former.needed_by(name)));
+            former.policy.add_linked_names(&mut names);
+
             let successor = || self.policy.successor(&former.policy.of_record(&group.operation));
             // Enforcement never consults shadow records.
             if group.is_shadow && successor().is_some_and(|it| it.operation.mode == Mode::Enforce) {
                 continue;
             }
-            let needed = former.needed_by(&group.operation);
             if !needed.is_empty() {
                 let (entries, total) = self.rules.entry(former.id).or_default();
                 entries.extend(needed.into_iter().map(str::to_owned));

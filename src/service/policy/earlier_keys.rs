@@ -46,5 +46,9 @@ fn expired_under(old: &Policy, operation: &OperationSettings) -> bool {
         let former = old.matching_in(operation.service.as_deref(), route.method(), route.path());
         old.honours(&former) && former.settings.expiry.covers_requests()
     };
-    operation.routes().any(expired)
+    let expired_as = |name: &String| {
+        old.named(name)
+            .is_some_and(|former| former.listed && former.settings.expiry.covers_requests())
+    };
+    operation.routes().any(expired) || operation.former_names().iter().any(expired_as)
 }

@@ -117,10 +117,12 @@ impl Plan {
             Err(error) => return Err(ApplyError::Unreadable(error)),
         };
         let change = PolicyChange { old: &old, new: &self.policy };
-        self.report.warnings.extend(change.move_warnings().into_iter().map(|message| {
-            let warning = Diagnostic::of_file(&place(&update.folder), "route-moved", message);
-            Diagnostic { severity: Severity::Warning, ..warning }
-        }));
+        let moves = change.move_warnings().into_iter().map(|message| ("route-moved", message));
+        for (rule, message) in moves.chain(change.worker_warnings()) {
+            let warning = Diagnostic::of_file(&place(&update.folder), rule, message);
+            self.report.warnings.push(Diagnostic { severity: Severity::Warning, ..warning });
+        }
+
         let barrier = change.record(active, &mut self.history);
         self.needs_barrier = barrier != Barrier::Unneeded;
         self.may_defer_barrier = barrier == Barrier::Deferrable && !update.abandon_old_names;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use cluster::SubmitError;
 use cluster::features::{
     BASELINE, ENVELOPES, FORMER_NAMINGS, LARGE_POLICIES, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7,
-    RELEASE_0_8, REST_ROUTES,
+    RELEASE_0_8, RELEASE_0_10, REST_ROUTES,
 };
 use cluster::meta::{INLINE_POLICY_BYTES_MAX, PolicyDocument};
 use futures_util::future::try_join_all;
@@ -39,6 +39,12 @@ pub(super) async fn keep_compatible(
     warnings: &mut [Diagnostic],
 ) -> Result<(), ApplyError> {
     refuse_route_lists(backend, &next.text).await?;
+    // A backup's former namings may have the setting even if its policy has not.
+    if policy.with_former().flat_map(Policy::listed).any(|it| it.former_names.is_some())
+        && !has_feature(backend, RELEASE_0_10).await
+    {
+        return Err(ApplyError::SettingPending("operation.former_names".to_owned(), RELEASE_0_10));
+    }
     if policy.listed().any(|operation| operation.requires_journal())
         && !has_feature(backend, RELEASE_0_6).await
     {

@@ -1,11 +1,13 @@
 //! Policy changes that rename records apply under traffic, and every retry finds its record.
 
 mod callers;
+mod former_names;
 mod frameworks;
 mod history;
 mod imports;
 mod property;
 mod wire;
+mod workers;
 
 use std::fs;
 use std::sync::Arc;

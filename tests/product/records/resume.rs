@@ -58,7 +58,7 @@ async fn show_marker(cluster: &Cluster, upstream: &Upstream) {
 }
 
 /// A request header without the flags that do not identify its journal.
-fn identity(header: &str) -> String {
+pub(crate) fn identity(header: &str) -> String {
     let identifies = |part: &&str| !["report", "stores", "continued"].contains(part);
     Vec::from_iter(header.split("; ").filter(identifies)).join("; ")
 }

@@ -1,7 +1,7 @@
 //! Changes requested from a process with stale metadata, or during an upgrade.
 
 use cluster::NodeId;
-use cluster::features::{BASELINE, SUPPORTED};
+use cluster::features::{BASELINE, RELEASE_0_10, SUPPORTED};
 use cluster::meta::{Change, Member, MemberState, Meta, PolicyDocument};
 
 use super::*;
@@ -81,6 +81,28 @@ async fn a_newer_setting_is_rejected_until_every_member_is_upgraded() {
     assert!(served.backend.changes().is_empty());
     served.backend.set_feature_version(SUPPORTED);
     assert_eq!(served.send("POST", "/v1/admin/policy", "ops", body).await.0, 200);
+}
+
+/// An older member would take the former name for an operation of its own.
+#[tokio::test]
+async fn former_names_wait_for_their_feature_version() {
+    for (line, version, is_refused) in [
+        ("former_names = []", RELEASE_0_10 - 1, true),
+        ("former_names = ['old']", RELEASE_0_10, false),
+        ("", RELEASE_0_10 - 1, false),
+    ] {
+        let served = serve();
+        served.backend.tell(metadata(1, "", &[1]), metadata(1, "", &[1]));
+        served.backend.set_feature_version(version);
+        let policy = format!("[[operation]]\nmatch = 'POST /a'\n{line}");
+        let body = json!({ "policy": policy, "check": true });
+        let response = served.send("POST", "/v1/admin/policy", "ops", body).await.1.to_string();
+        assert_eq!(
+            response.contains("requires cluster feature version 15"),
+            is_refused,
+            "{response}"
+        );
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,242 @@
+//! Warns of the changes after which an old and a new worker give one job two records.
+//!
+//! Former namings find the keys from before a change. They cannot help a new key, whose record
+//! follows from the active policy and from what its worker sends. The gateway and middleware send
+//! the request itself, but a worker sends an operation's name and lists of values, and an old
+//! worker's may still be valid with another meaning. Only the user knows whether that happens.
+
+use http::HeaderMap;
+
+use super::PolicyChange;
+use crate::config::policy::services::qualify;
+use crate::config::{OperationSettings, Policy, Protect, Route, Source, parse_unlisted};
+
+/// A rule and its message.
+type Warning = (&'static str, String);
+
+/// An operation of the new policy, and the routes that it did not have under its name before.
+struct Gain<'a> {
+    operation: &'a OperationSettings,
+    routes: Vec<&'a Route>,
+}
+
+impl<'a> PolicyChange<'a> {
+    /// The warnings for workers that outlive the change.
+    pub(crate) fn worker_warnings(&self) -> Vec<Warning> {
+        let gains = self.gains();
+        let mut warnings = Vec::new();
+        for old in self.old.listed().filter(|operation| !operation.is_exempt) {
+            if !self.new.is_former_name(&old.name) {
+                warnings.extend(self.heir(old, &gains).and_then(|heir| self.of_name(old, heir)));
+            }
+            if let Some(new) = self.new.listed_as(&old.name).filter(|new| !new.is_exempt) {
+                warnings.extend(self.of_service(old, new));
+                warnings.extend(of_values(&format!("{:?}", new.name), old, new));
+            }
+        }
+
+        if self.new.protect == Protect::Keyed {
+            warnings.extend(of_values("[defaults]", self.old.defaults(), self.new.defaults()));
+        }
+        warnings
+    }
+
+    fn gains(&self) -> Vec<Gain<'a>> {
+        let protected = self.new.listed().filter(|operation| !operation.is_exempt);
+        let gains = protected.map(|operation| {
+            let routes = operation.routes().filter(|route| !keeps(self.old, operation, route));
+            Gain { operation, routes: routes.collect() }
+        });
+        gains.filter(|gain| !gain.routes.is_empty()).collect()
+    }
+
+    /// The operation that seems to have taken some or all of the work of `old`.
+    fn heir(&self, old: &OperationSettings, gains: &[Gain<'a>]) -> Option<&'a OperationSettings> {
+        let is_lost = |route: &&Route| has_route(old, route) && !keeps(self.new, old, route);
+        let on_its_route = gains.iter().filter(|gain| gain.routes.iter().any(is_lost));
+        let on_its_route = on_its_route.max_by_key(|gain| gain.operation.service == old.service);
+
+        // A worker that names a route follows it, and `route-moved` covers a route that is gone.
+        if on_its_route.is_some() || own_name(self.old, old).is_none() {
+            return on_its_route.map(|gain| gain.operation);
+        }
+        if self.new.listed_as(&old.name).is_some() {
+            return self.split_from(old, gains);
+        }
+        self.merged_into(old).or_else(|| self.added_instead(old, gains))
+    }
+
+    /// A new operation with a narrower route than `old`.
+    fn split_from(
+        &self,
+        old: &OperationSettings,
+        gains: &[Gain<'a>],
+    ) -> Option<&'a OperationSettings> {
+        let is_part = |gain: &&Gain<'a>| {
+            let name = own_name(self.new, gain.operation);
+            let was_served = |route: &&Route| {
+                serving(self.old, gain.operation, route).is_some_and(|it| it.name == old.name)
+            };
+            name.is_some() && name != own_name(self.old, old) && gain.routes.iter().any(was_served)
+        };
+        gains.iter().find(is_part).map(|gain| gain.operation)
+    }
+
+    /// The operation with a wider route than `old`, which is gone.
+    fn merged_into(&self, old: &OperationSettings) -> Option<&'a OperationSettings> {
+        let wider = serving(self.new, old, old.route.as_ref()?)?;
+        own_name(self.new, wider).is_some().then_some(wider)
+    }
+
+    /// Of the operations that continue no other, the one whose name is most like that of `old`.
+    fn added_instead(
+        &self,
+        old: &OperationSettings,
+        gains: &[Gain<'a>],
+    ) -> Option<&'a OperationSettings> {
+        let continues = |new: &OperationSettings, other: &OperationSettings| {
+            self.shares_name(other, new) || new.routes().any(|route| has_route(other, route))
+        };
+        let added = gains.iter().map(|gain| gain.operation);
+        let added = added.filter(|new| !self.old.listed().any(|other| continues(new, other)));
+        added.min_by_key(|new| strsim::levenshtein(&new.name, &old.name))
+    }
+
+    /// Warns unless the name of `old` still leads to the records of `heir`.
+    fn of_name(&self, old: &OperationSettings, heir: &OperationSettings) -> Option<Warning> {
+        let (former, current) = (&old.name, &heir.name);
+        let reached = self.new.named(former);
+        let leads_to_heir = reached.as_ref().is_some_and(|route| {
+            route.settings.name == *current && (old.service.is_some() || route.name == *current)
+        });
+        if leads_to_heir {
+            return None;
+        }
+
+        let has_own_name = own_name(self.old, old).is_some();
+        if self.new.listed_as(former).is_some() {
+            return has_own_name.then(|| split(former, current));
+        }
+        let consequence = match reached {
+            Some(_) => "a job that reaches an old and a new worker runs twice",
+            None if has_own_name => "the old workers are refused",
+            None => return None,
+        };
+        let message = format!(
+            "{former:?} seems to have become {current:?}; if workers still send {former:?}, \
+             {consequence}, unless {current:?} has former_names = [{former:?}]"
+        );
+        Some(("operation-renamed", message))
+    }
+
+    /// Warns if an operation of all services gets its requests from another one, which changes the
+    /// prefix of its name.
+    fn of_service(&self, old: &OperationSettings, new: &OperationSettings) -> Option<Warning> {
+        let route =
+            new.route.as_ref().filter(|_| old.service.is_none() && new.service.is_none())?;
+        own_name(self.old, old)?;
+
+        // The route does not show its host, so only the removal of such a service is a sign.
+        let removed = only_by_host(self.old, self.new, route);
+        let added = removed.and_then(|_| only_by_host(self.new, self.old, route));
+        let before = by_path(self.old, old.route.as_ref()?).or(removed);
+        let after = by_path(self.new, route).or(added);
+
+        let former = qualify(before, old.name.clone());
+        let current = qualify(after, new.name.clone());
+        if before == after || self.new.named(&former).is_none_or(|it| it.name == current) {
+            return None;
+        }
+
+        // The operation may still be needed in other services, which a copy leaves as they are.
+        let name = &new.name;
+        let subject = match (before, after) {
+            (Some(_), Some(service)) => format!("a copy of {name:?} has service = {service:?} and"),
+            (None, Some(service)) => format!("{name:?} has service = {service:?} and"),
+            _ if self.new.listed_as(&former).is_some() => return Some(split(&former, &current)),
+            _ => format!("{name:?} has"),
+        };
+        let message = format!(
+            "{former:?} seems to have become {current:?}; if workers send both names, a job that \
+             reaches an old and a new worker runs twice, unless {subject} former_names = \
+             [{former:?}]"
+        );
+        Some(("operation-renamed", message))
+    }
+}
+
+fn split(former: &str, current: &str) -> Warning {
+    let message = format!(
+        "{current:?} takes requests from {former:?}, which keeps its own keys; a job that reaches \
+         workers with both names runs twice, so stop the old workers before you start new ones"
+    );
+    ("operation-split", message)
+}
+
+/// Warns if the values that an old worker lists are still accepted, but stand for other fields.
+/// A list of another length is refused, except that any list passes for a plain key.
+fn of_values(label: &str, old: &OperationSettings, new: &OperationSettings) -> Vec<Warning> {
+    let fields = |sources: &[Source]| Vec::from_iter(sources.iter().map(Source::to_string));
+    let is_replaced =
+        |old: &[Source], new: &[Source]| old.len() == new.len() && fields(old) != fields(new);
+    let (old_key, new_key) = (&old.keys.natural, &new.keys.natural);
+    let loses_natural_key = !old_key.is_empty() && new_key.is_empty();
+
+    let changes = [
+        (is_replaced(&old.scope_by, &new.scope_by), "scope_by", "sub_account"),
+        (is_replaced(old_key, new_key) || loses_natural_key, "natural_key", "key"),
+    ];
+    let warning = |(_, setting, field): (bool, &str, &str)| {
+        let message = format!(
+            "{label} changes its {setting:?}, but still accepts the {field:?} of an old worker; if \
+             new workers send another for the same job, it runs twice, so stop the old workers \
+             before you start new ones"
+        );
+        ("key-fields-changed", message)
+    };
+    changes.into_iter().filter(|(is_changed, ..)| *is_changed).map(warning).collect()
+}
+
+/// The operation's name without its service, unless it is named after its route.
+fn own_name<'o>(policy: &Policy, operation: &'o OperationSettings) -> Option<&'o str> {
+    Some(policy.services.split(&operation.name).1).filter(|name| parse_unlisted(name).is_none())
+}
+
+fn has_route(operation: &OperationSettings, route: &Route) -> bool {
+    operation.routes().any(|own| own.ambiguous_with(route))
+}
+
+/// Whether `policy` has this route under the name of another policy's `operation`.
+fn keeps(policy: &Policy, operation: &OperationSettings, route: &Route) -> bool {
+    let namesake = policy.by_name.get(&operation.name);
+    namesake.is_some_and(|index| has_route(&policy.operations[*index], route))
+}
+
+/// The operation of `policy` that matches a route of another policy's `operation`. A catch-all does
+/// not count, because it stands for many handlers.
+fn serving<'p>(
+    policy: &'p Policy,
+    operation: &OperationSettings,
+    route: &Route,
+) -> Option<&'p OperationSettings> {
+    let service = operation.service.as_deref();
+    let service = service.and_then(|name| policy.services.names().get(name).copied());
+    let matched = policy.matching_in(service, route.method(), route.path());
+
+    let is_catch_all = matched.settings.routes().any(Route::has_rest);
+    (matched.listed && !matched.settings.is_exempt && !is_catch_all).then_some(&**matched.settings)
+}
+
+fn by_path<'p>(policy: &'p Policy, route: &Route) -> Option<&'p str> {
+    policy.services.select(route.path(), &HeaderMap::new())
+}
+
+/// A service that `other` lacks, if hosts decide which service of `policy` has the route.
+fn only_by_host<'p>(policy: &'p Policy, other: &Policy, route: &Route) -> Option<&'p str> {
+    let others = other.services.names();
+    let own = policy.services.names().into_iter().find(|name| !others.contains(name));
+    own.filter(|_| policy.services.selects_by_host(route.path()))
+}
+
+#[cfg(test)]
+mod tests;
