@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use protocol::{Millis, Timestamp};
 
-use super::ObjectStore;
 use super::index::{Checkpoint, Part, ShardLog, Sweep};
 use super::journal::bytes_of;
+use super::{ObjectStore, store_unusable};
 use crate::backup::{BackupError, of};
 use crate::client::Client;
 use crate::clock;
@@ -145,8 +145,30 @@ impl<'a> ShardCopy<'a> {
             if state.is_filling || is_early {
                 return Err(BackupError::Filling(self.shard));
             }
-            return Ok(Some((Checkpoint { state, extension, at }, page.live_bytes)));
+            let checkpoint = Checkpoint { state, extension, at };
+            self.check_not_behind(&checkpoint)?;
+            return Ok(Some((checkpoint, page.live_bytes)));
         }
+    }
+
+    /// Fails if the backup has grants that the shard lacks. Copies of the nodes have the same
+    /// cluster ID, and would otherwise replace its backup with older records that look current.
+    fn check_not_behind(&self, own: &Checkpoint) -> Result<(), BackupError> {
+        let is_ahead = |stored: &Checkpoint| {
+            stored.state.position.epoch == own.state.position.epoch
+                && stored.state.grants > own.state.grants
+        };
+        if self.shard == ShardId::META || !self.log.complete.as_ref().is_some_and(is_ahead) {
+            return Ok(());
+        }
+
+        let why = format!(
+            "has keys of shard {} that this cluster lacks, so these nodes or other ones run on \
+             copies of their disks; stop the copies, and restore this backup or use an empty \
+             location",
+            self.shard
+        );
+        Err(store_unusable(self.round.store, why))
     }
 
     async fn changes(&self) -> Result<ChangePage, SubmitError> {
