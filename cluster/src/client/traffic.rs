@@ -6,6 +6,8 @@ use super::Client;
 use crate::control::report::Readiness;
 use crate::control::status::Predecessor;
 use crate::health::traffic::{Level, Offer, POLL_INTERVAL};
+use crate::raft::Fault;
+use crate::types::ShardId;
 
 impl Client {
     /// Ready unless another process would serve better. `fault` is the caller's own reason why it
@@ -18,6 +20,11 @@ impl Client {
         }
         if let Some(reason) = self.router().transport().processes().rejection() {
             return Readiness::NotReady(reason);
+        }
+        // Its witness serves better, but a former host may reach only other copies.
+        let fault_of_metadata = self.router().replica(ShardId::META).and_then(|it| it.fault());
+        if fault_of_metadata == Some(Fault::RolledBack) {
+            return Readiness::NotReady(Fault::RolledBack.to_string());
         }
         // The processes that serve better are in another cluster, so no comparison finds them.
         let status = &self.control().status;

@@ -82,10 +82,12 @@ pub(super) async fn check_for_fork(
     join_all(router.groups().filter_map(|id| Some(check(id, router.replica(id)?)))).await;
 }
 
-/// Whether a fenced `peer` has a quorum to catch up from, or is no longer fenced.
-pub(super) fn could_take_part(router: &Router, peer: NodeId) -> bool {
+/// Whether the sender of `report` is no longer fenced, or could catch up from a quorum.
+pub(super) fn could_take_part(router: &Router, peer: NodeId, report: &IntegrityReport) -> bool {
+    let has_quorum = || router.groups().any(|id| confirmed_index(router, id).is_some());
+    // An idle second cluster has elected its own leaders, and would stop this node as diverged.
     router.has_sound_replicas(peer)
-        || router.groups().any(|id| confirmed_index(router, id).is_some())
+        || (has_quorum() && !Integrity::has_other_log(report, &replicas(router)))
 }
 
 /// Covers every entry that a group had committed when a quorum recently confirmed its leader.

@@ -169,7 +169,8 @@ async fn receive(
         .inspect_err(|error| tracing::warn!(peer = peer.0, %error, "invalid integrity report"))
         .ok()?;
 
-    let standing = integrity.standing(peer, &report, examination::could_take_part(router, peer));
+    let could_take_part = examination::could_take_part(router, peer, &report);
+    let standing = integrity.standing(peer, &report, could_take_part);
     // A report that has only been overtaken by a later one must not cost its sender the seat.
     if standing != Standing::Behind {
         // A fenced node may be a copy itself, so it rejects nobody.
@@ -268,8 +269,8 @@ async fn wait_for_witnesses(inner: &Inner, connect_grace: Duration) {
         let state = inner.router.meta_state();
         let is_expected =
             |peer: &NodeId| *peer != inner.config.id && !state.healing().dead.contains(peer);
-        integrity
-            .note_absent(state.nodes.keys().copied().filter(is_expected), &replicas(&inner.router));
+        let expected = state.nodes.keys().copied().filter(is_expected);
+        integrity.note_absent(expected, &replicas(&inner.router));
     }
     integrity.open();
 }

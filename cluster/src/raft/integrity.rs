@@ -183,15 +183,15 @@ impl Integrity {
             announced.extend(replica.announced_to(peer).map(|last| (replica.shard.0, last.into())));
         }
 
-        let has_granted_unverified = self.has_granted_unverified(replicas);
+        let has_granted_unverified = Some(self.has_granted_unverified(replicas));
         let serials = self.durable_serials(peer);
         Report { serials, groups, evidence, announced, has_granted_unverified }
     }
 
     /// Builds a report that fences the sender of `report`, unless that shows it to be fenced.
     ///
-    /// Until then it gets no other report, because each one that it takes makes it issue a number. It would
-    /// overtake this witness that way, and look like the original at its next start.
+    /// Until then it gets no other report, because each one that it takes makes it issue a number.
+    /// It would overtake this witness that way, and look like the original at its next start.
     pub(crate) fn fence_for(&self, peer: NodeId, report: &Report) -> Option<Report> {
         let serials = self.durable_serials(peer);
         let is_fenced = serials.is_raised(report.serials.issued);

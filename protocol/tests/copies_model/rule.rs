@@ -244,7 +244,9 @@ impl World {
     fn counts(&mut self, host: HostId, peer: HostId) -> bool {
         let witnessed = self.hosts[host].disk.witnessed[node(peer)];
         let issued = self.hosts[peer].disk.issued[node(host)];
-        let could_take_part = self.is_fit(peer) || self.sees_quorum[host];
+        let has_other_log = self.config.compares_logs
+            && self.hosts[peer].disk.has_forked_from(&self.hosts[host].disk);
+        let could_take_part = self.is_fit(peer) || (self.sees_quorum[host] && !has_other_log);
         let has_probation = self.follows(host, Clause::Probation);
         let is_fenced = self.hosts[host].disk.is_fenced;
         let time = self.time;

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use cluster::NodeId;
 use cluster::features::{RELEASE_0_8, RELEASE_0_9_OPERATIONS, SUPPORTED};
 use cluster::internal::RecordClient;
 use cluster::testing::simulation::Host;
+use cluster::{NodeId, Readiness};
 use protocol::internal::{Command, Outcome};
 use rand::RngExt;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{ROLLED_BACK, STEP, Scene, TIMEOUT, client, copy_of, is_ready, play, says, until};
 use crate::gateway;
@@ -62,19 +62,25 @@ async fn boot(hosts: &mut [Host]) {
     }
 }
 
+/// The sum of the applied indexes of a host's shards.
+fn applied(host: &Host) -> u64 {
+    let shards = client(host).status().shards;
+    shards.iter().filter_map(|it| it.replica).map(|it| it.applied_index).sum()
+}
+
 async fn stay_out(hosts: &[Host]) {
-    for _ in 0..A_WHILE.as_millis() / (5 * STEP).as_millis() {
+    let end = Instant::now() + A_WHILE;
+    while Instant::now() < end {
         assert!(!hosts.iter().map(client).any(|copy| is_ready(&copy)));
         sleep(5 * STEP).await;
     }
 }
 
-/// Each key gets an entry of its own, so that the log grows beyond what elections could explain.
-async fn grant_keys_in_turn(host: &Host) {
+async fn grant_keys_at(host: &Host) {
     let (machine, node) = host.node().unwrap();
     let client = node.client().clone();
     let grant = machine.spawn(async move {
-        for key in 0..80 {
+        for key in 0..8 {
             let name = Name { tenant: "acme", key: format!("second-{key}") };
             let command = Command::Claim(claim(&client, &name, 0, 1).unwrap());
             let decided = RecordClient(&client).submit(command, gateway::now() + TIMEOUT).await;
@@ -125,7 +131,10 @@ fn former_hosts_stay_fenced_when_they_restart_without_their_witness() {
         scene.kill(0).await;
         boot(former).await;
         stay_out(former).await;
-        assert!(former.iter().all(|host| says(&client(host), ROLLED_BACK)));
+        for copy in former.iter().map(client) {
+            assert!(says(&copy, ROLLED_BACK));
+            assert_ne!(copy.traffic_readiness(None), Readiness::Ready);
+        }
 
         scene.world.start_all().await;
         stay_out(former).await;
@@ -179,11 +188,31 @@ fn second_cluster_that_has_granted_nothing_is_fenced_and_stops_nobody() {
 }
 
 #[test]
+fn idle_second_cluster_stops_nobody_although_an_original_is_down() {
+    play_after_move(&[SUPPORTED], async |scene, former| {
+        scene.form_second_cluster(former).await;
+        scene.kill(2).await;
+        scene.link_first_node(MOVED.map(copy_of), true);
+        until("they stop", || !former.iter().any(|host| is_ready(&client(host)))).await;
+        sleep(A_WHILE).await;
+
+        // A copy whose log has not forked may catch up, and stand in for the original.
+        let moved = applied(&*scene.world.host(0).lock().await);
+        assert!(former.iter().all(|host| !is_ready(&client(host)) || applied(host) >= moved));
+        scene.world.ready(2, Duration::ZERO).await.unwrap();
+
+        former.iter_mut().for_each(Host::kill);
+        scene.world.start_all().await;
+        scene.assert_originals_serve().await;
+    });
+}
+
+#[test]
 fn second_cluster_that_has_granted_keys_stops_the_originals() {
     for (version, restarts_witness) in [(RELEASE_0_8, false), (SUPPORTED, true)] {
         play_after_move(&[version], async |scene, former| {
             scene.form_second_cluster(former).await;
-            grant_keys_in_turn(&former[0]).await;
+            grant_keys_at(&former[0]).await;
             if restarts_witness {
                 boot(former).await;
                 scene.restart_first_node().await;
@@ -200,10 +229,6 @@ fn second_cluster_that_has_granted_keys_stops_the_originals() {
 #[test]
 fn no_schedule_lets_former_hosts_serve_old_state_or_stop_the_originals() {
     play_after_move(&[RELEASE_0_8, SUPPORTED], async |scene, former| {
-        let applied = |host: &Host| {
-            let shards = client(host).status().shards;
-            shards.iter().filter_map(|it| it.replica).map(|it| it.applied_index).sum::<u64>()
-        };
         let moved = applied(&*scene.world.host(0).lock().await);
         boot(former).await;
         stay_out(former).await;

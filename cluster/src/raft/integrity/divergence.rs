@@ -126,11 +126,15 @@ impl Checksums {
     }
 
     /// Classifies the log of a copy, whose leaders were among `voters`.
+    ///
+    /// Near the oldest checksum, a copy's last write may be an earlier entry of this log. That
+    /// doubt counts against the copy, unless it `has_account` of its own to decide.
     pub(super) fn lineage(
         &self,
         theirs: Checksum,
         log: Option<LogChecksum>,
         voters: &[NodeId],
+        has_account: bool,
     ) -> Lineage {
         let comparison = self.compare(theirs, log);
         if matches!(comparison, Some(Comparison::SameLog(_))) {
@@ -138,11 +142,11 @@ impl Checksums {
         }
 
         // The entries after which the copy may have added only empty ones.
-        let origins = theirs.index.saturating_sub(EMPTY_ENTRIES_MAX)..theirs.index;
+        let origins = theirs.index.saturating_sub(EMPTY_ENTRIES_MAX)..=theirs.index;
+        let needed = if has_account { *origins.start() } else { theirs.index };
         let history = self.lock();
         let is_ahead = history.back().is_none_or(|last| last.checksum.index < theirs.index);
-        let knows_origins =
-            history.front().is_some_and(|first| first.checksum.index <= origins.start);
+        let reaches_back = history.front().is_some_and(|first| first.checksum.index <= needed);
         let known = history.iter().filter(|own| origins.contains(&own.checksum.index));
         let known = Vec::from_iter(known.copied());
         drop(history);
@@ -152,7 +156,7 @@ impl Checksums {
             (true, true) => Lineage::Shared,
             (true, false) => Lineage::ForkedWithoutWrites,
             // Releases before 0.3.0 send no checksum of the log.
-            _ if !knows_origins || log.is_none() => Lineage::Forgotten,
+            _ if !reaches_back || log.is_none() => Lineage::Forgotten,
             (false, true) => Lineage::Ahead(theirs.index),
             (false, false) if comparison.is_some() => Lineage::ForkedWithWrites,
             (false, false) => Lineage::Forgotten,

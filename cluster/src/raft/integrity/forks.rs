@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::divergence::Lineage;
+use super::divergence::{Comparison, Lineage};
 use super::{Fault, Integrity, Report};
 use crate::raft::Replica;
 use crate::types::{NodeId, ShardId};
@@ -88,12 +88,14 @@ impl Integrity {
 
         let log = report.evidence.get(&shard.0).map(|evidence| evidence.log);
         let voters = replica.progress().voter_sets.concat();
-        let must_stop = match replica.position.checksums.lineage(theirs, log, &voters) {
+        let account = report.has_granted_unverified;
+        let lineage = replica.position.checksums.lineage(theirs, log, &voters, account.is_some());
+        let must_stop = match lineage {
             Lineage::Shared => false,
             Lineage::ForkedWithWrites => true,
             // A node that has not met all of its peers may belong to the second cluster itself.
             Lineage::ForkedWithoutWrites => self.lock().ledger.unverified.is_some(),
-            Lineage::Forgotten => report.has_granted_unverified,
+            Lineage::Forgotten => account == Some(true),
             Lineage::Ahead(index) => match leader_index {
                 Some(end) if end < index => true,
                 _ => return false,
@@ -104,12 +106,23 @@ impl Integrity {
             tracing::error!(
                 shard = shard.0,
                 node = peer.0,
-                "a process with a copy of a node's data directory belongs to a second cluster, which \
-                 may hold keys that this one lacks"
+                "a process with a copy of a node's data directory belongs to a second cluster, \
+                 which may hold keys that this one lacks"
             );
             replica.gate.diverge(peer);
         }
         true
+    }
+
+    /// Whether the sender of `report` has entries that no leader here can continue.
+    pub(crate) fn has_other_log(report: &Report, replicas: &[Replica]) -> bool {
+        replicas.iter().any(|replica| {
+            let Some(group) = report.groups.get(&replica.shard.0) else { return false };
+            let log = report.evidence.get(&replica.shard.0).map(|evidence| evidence.log);
+            let comparison =
+                group.checksum.and_then(|it| replica.position.checksums.compare(it, log));
+            group.diverged || comparison == Some(Comparison::Forked)
+        })
     }
 
     /// Whether [`Integrity::check_for_fork`] has stopped any shard.

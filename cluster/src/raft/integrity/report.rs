@@ -24,10 +24,10 @@ pub(crate) struct Report {
     /// Empty before feature version [`RELEASE_0_8`].
     #[serde(skip)]
     pub(super) announced: BTreeMap<u16, WireLogId>,
-    /// Whether the sender is fenced, and has granted keys since an [unverified start](super::forks).
-    /// False before feature version [`RELEASE_0_10`].
+    /// Whether the sender is fenced, and has granted keys since a start that a peer has not
+    /// [verified](super::forks). `None` before feature version [`RELEASE_0_10`].
     #[serde(skip)]
-    pub(super) has_granted_unverified: bool,
+    pub(super) has_granted_unverified: Option<bool>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -81,7 +81,7 @@ impl Report {
             return codec::encode(codec::REPORT_WITH_ANNOUNCEMENTS, &report);
         }
 
-        let report = ReportWithUnverified(report, self.has_granted_unverified);
+        let report = ReportWithUnverified(report, self.has_granted_unverified == Some(true));
         codec::encode(codec::REPORT_WITH_UNVERIFIED, &report)
     }
 
@@ -99,11 +99,16 @@ impl Report {
                 Ok(Self { evidence, announced, ..report })
             }
             _ => {
-                let ReportWithUnverified(report, has_granted_unverified) =
+                let ReportWithUnverified(report, has_granted) =
                     codec::decode(codec::REPORT_WITH_UNVERIFIED, bytes)?;
                 let ReportWithAnnouncements(ReportWithEvidence(report, evidence), announced) =
                     report;
-                Ok(Self { evidence, announced, has_granted_unverified, ..report })
+                Ok(Self {
+                    evidence,
+                    announced,
+                    has_granted_unverified: Some(has_granted),
+                    ..report
+                })
             }
         }
     }

@@ -209,12 +209,13 @@ fn lineage_tells_an_idle_second_cluster_from_one_that_has_served() {
     // The shard time of each entry is ten times its index.
     let own = Checksums::default();
     (100..=200).for_each(|index| own.record(log_id(1, index), 10 * index, &[index]));
-    let lineage = |term, index, time_ms| {
+    let lineage_if = |has_account, term, index, time_ms| {
         let theirs = Checksums::default();
         theirs.record(log_id(term, index), time_ms, &[time_ms / 10]);
         let (checksum, log) = theirs.latest().unwrap();
-        own.lineage(checksum, Some(log), &[NodeId(1), NodeId(2)])
+        own.lineage(checksum, Some(log), &[NodeId(1), NodeId(2)], has_account)
     };
+    let lineage = |term, index, time_ms| lineage_if(true, term, index, time_ms);
 
     assert_eq!(lineage(1, 150, 1500), Shared);
     assert_eq!(lineage(3, 152, 1500), ForkedWithoutWrites);
@@ -223,6 +224,8 @@ fn lineage_tells_an_idle_second_cluster_from_one_that_has_served() {
     assert_eq!(lineage(2, 202, 2005), Ahead(202));
     assert_eq!(lineage(1, 50, 500), Forgotten);
     assert_eq!(lineage(3, 101, 990), Forgotten, "the logs may have forked before the history");
+    assert_eq!(lineage_if(false, 3, 101, 1005), ForkedWithWrites);
+    assert_eq!(lineage_if(false, 3, 100, 1000), ForkedWithoutWrites);
 }
 
 #[tokio::test]
