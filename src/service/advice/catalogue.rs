@@ -340,6 +340,10 @@ fn unlisted_credential(subject: Subject<'_>, sent: &[String]) -> Option<Entry> {
          must list all that identifies a caller. If it lists anything else, such as a load \
          balancer's cookie, {consequence}."
     );
+    if sent.is_empty() {
+        condition +=
+            " With a \"tenant\", users whose credential it lacks get each other's responses.";
+    }
     if lines.as_ref().is_some_and(|lines| lines.contains(callers::ALL_COOKIES)) {
         condition += " \"header:cookie\" stands for all cookies, so a retry can get 422 if one has \
             changed. Replace it with the session's cookie if you know which that is.";
@@ -366,7 +370,7 @@ fn stored_credential(subject: Subject<'_>) -> Option<Entry> {
             after the password has changed."
             .into(),
         remedy: "Store no body, so that a retry gets 409 response-not-replayable. If a second run \
-            does no harm, as with a login, you can set only protect = false instead."
+            does no harm, as with a login, you can replace \"tenant\" with protect = false instead."
             .into(),
         lines: Some(subject.operation("max_snapshot = \"0B\"")),
         condition: "No change is needed if the responses hold no secret. Location and the headers \

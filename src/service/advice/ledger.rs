@@ -9,7 +9,7 @@ use cluster::{Clock, SystemClock};
 use protocol::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Site, Subject, Symptom, catalogue};
+use super::{Entry, Site, Subject, Symptom, catalogue, conditions};
 use crate::config::Policy;
 use crate::telemetry::log_limit::LogLimit;
 use crate::telemetry::logs::POLICY_ADVICE;
@@ -147,8 +147,23 @@ impl Ledger {
 
         let tally = self.0.get(key)?.clone();
         let subject = Subject { policy, settings: site.settings(policy)?, site: &site };
-        let entry = catalogue::entry(subject, &symptom, &tally)?;
+        let mut entry = catalogue::entry(subject, &symptom, &tally)?;
+
+        // With a `tenant`, the callers with that credential would be guests, and share responses.
+        let is_guest = matches!(&symptom, Symptom::UnlistedCredential { sent } if sent.is_empty());
+        if is_guest && self.has_unlisted_credential(subject) && entry.lines.take().is_some() {
+            entry.remedy += conditions::NO_SAFE_LINE;
+        }
         Some(Advice { site, symptom, tally, entry })
+    }
+
+    /// Whether a request to the route had something that may be a credential, and is not in `from`.
+    fn has_unlisted_credential(&self, subject: Subject<'_>) -> bool {
+        self.0.iter().any(|((site, symptom), tally)| {
+            site == subject.site
+                && matches!(symptom, Symptom::UnlistedCredential { sent } if !sent.is_empty())
+                && catalogue::entry(subject, symptom, tally).is_some()
+        })
     }
 }
 

@@ -2,17 +2,19 @@
 
 use http::HeaderMap;
 use http::header::CACHE_CONTROL;
+use serde_json::value::RawValue;
 
 use crate::net::json::{members, string};
 use crate::net::raw_json;
 
 /// The members in which APIs return one, in lowercase and without `_`.
-const MEMBERS: [&str; 8] = [
+const MEMBERS: [&str; 9] = [
     "accesstoken",
     "apikey",
     "authtoken",
     "idtoken",
     "jwt",
+    "refresh",
     "refreshtoken",
     "sessiontoken",
     "token",
@@ -32,9 +34,14 @@ pub(super) fn forbids_storing(headers: &HeaderMap) -> bool {
 /// Whether a JSON body has a text that is named like a token. Many logins send no header about it.
 pub(super) fn has_token(body: &[u8]) -> bool {
     let is_token = |name: &str| MEMBERS.contains(&&*name.to_ascii_lowercase().replace('_', ""));
+    let names_token = |object: &RawValue| {
+        members(object).any(|(name, value)| is_token(&name) && string(value).is_some())
+    };
+
+    // Some APIs wrap every result in a member such as "data".
     body.len() <= BODY_BYTES_MAX
         && raw_json::parse(body).is_some_and(|document| {
-            members(document).any(|(name, value)| is_token(&name) && string(value).is_some())
+            names_token(document) || members(document).any(|(_, value)| names_token(value))
         })
 }
 
@@ -54,7 +61,13 @@ mod tests {
 
     #[test]
     fn token_is_a_text_with_a_telling_name() {
-        for body in [r#"{"token":"a"}"#, r#"{"id":1,"accessToken":"a"}"#, r#"{"api_key":"a"}"#] {
+        for body in [
+            r#"{"token":"a"}"#,
+            r#"{"id":1,"accessToken":"a"}"#,
+            r#"{"api_key":"a"}"#,
+            r#"{"access":"a","refresh":"b"}"#,
+            r#"{"data":{"accessToken":"a"}}"#,
+        ] {
             assert!(has_token(body.as_bytes()), "{body}");
         }
         for body in [r#"{"token":null}"#, r#"{"next_page_token":"a"}"#, r#"["token"]"#, "token"] {

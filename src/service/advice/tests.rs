@@ -91,6 +91,22 @@ fn guests_and_cookies_are_combined_only_in_one_key_space() {
     }
 }
 
+#[test]
+fn route_gets_no_tenant_line_while_its_callers_may_have_an_unlisted_credential() {
+    let head = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'\n";
+    let before = policy(head);
+    let mut ledger = seen(&before, Symptom::UnlistedCredential { sent: Vec::new() }, 0);
+    let session = Symptom::UnlistedCredential { sent: vec!["cookie:session".to_owned()] };
+    ledger.count((site(&before, "/orders/7/pay"), session), 0, NOW);
+
+    let admits_guests = |policy: &Policy| {
+        let mut lines = ledger.advice(policy).into_iter().filter_map(|it| it.entry.lines);
+        lines.any(|lines| lines.contains("[[operation]]"))
+    };
+    assert!(!admits_guests(&before));
+    assert!(admits_guests(&policy(&format!("{head}from = ['cookie:session']"))));
+}
+
 /// A node of 0.9.0 shares its counts during a rolling upgrade.
 #[test]
 fn observation_of_an_older_peer_is_judged_by_todays_rules() {
