@@ -27,7 +27,10 @@ impl<'a> PolicyChange<'a> {
         let mut warnings = Vec::new();
         for old in self.old.listed().filter(|operation| !operation.is_exempt) {
             if !self.new.is_former_name(&old.name) {
-                warnings.extend(self.heir(old, &gains).and_then(|heir| self.of_name(old, heir)));
+                warnings.extend(match self.heir(old, &gains) {
+                    Some(heir) => self.of_name(old, heir),
+                    None => self.of_removal(old, &gains),
+                });
             }
             if let Some(new) = self.new.listed_as(&old.name).filter(|new| !new.is_exempt) {
                 warnings.extend(self.of_service(old, new));
@@ -63,7 +66,11 @@ impl<'a> PolicyChange<'a> {
         if self.new.listed_as(&old.name).is_some() {
             return self.split_from(old, gains);
         }
-        self.merged_into(old).or_else(|| self.added_instead(old, gains))
+        // Among several, a guess could join two unrelated operations.
+        self.merged_into(old).or_else(|| match self.added(gains)[..] {
+            [only] => Some(only),
+            _ => None,
+        })
     }
 
     /// A new operation with a narrower route than `old`.
@@ -88,18 +95,27 @@ impl<'a> PolicyChange<'a> {
         own_name(self.new, wider).is_some().then_some(wider)
     }
 
-    /// Of the operations that continue no other, the one whose name is most like that of `old`.
-    fn added_instead(
-        &self,
-        old: &OperationSettings,
-        gains: &[Gain<'a>],
-    ) -> Option<&'a OperationSettings> {
+    /// The new operations that continue no other.
+    fn added(&self, gains: &[Gain<'a>]) -> Vec<&'a OperationSettings> {
         let continues = |new: &OperationSettings, other: &OperationSettings| {
             self.shares_name(other, new) || new.routes().any(|route| has_route(other, route))
         };
         let added = gains.iter().map(|gain| gain.operation);
-        let added = added.filter(|new| !self.old.listed().any(|other| continues(new, other)));
-        added.min_by_key(|new| strsim::levenshtein(&new.name, &old.name))
+        added.filter(|new| !self.old.listed().any(|other| continues(new, other))).collect()
+    }
+
+    /// Warns if `old` is gone without an evident heir. Most removals have none, so this takes new
+    /// operations beside it, or money.
+    fn of_removal(&self, old: &OperationSettings, gains: &[Gain<'a>]) -> Option<Warning> {
+        let former = &old.name;
+        let is_gone = own_name(self.old, old).is_some() && self.new.listed_as(former).is_none();
+        let message = format!(
+            "{former:?} is no longer listed; if another operation takes its work, a job that \
+             reaches workers with both names runs twice, unless that one has former_names = \
+             [{former:?}]"
+        );
+        let is_notable = old.money || !self.added(gains).is_empty();
+        (is_gone && is_notable).then_some(("operation-renamed", message))
     }
 
     /// Warns unless the name of `old` still leads to the records of `heir`.

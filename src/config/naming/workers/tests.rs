@@ -51,6 +51,20 @@ fn apparent_rename_is_warned_of_until_the_advised_line_is_added() {
 }
 
 #[test]
+fn removal_without_an_evident_heir_names_none() {
+    let other = operation("transfers", "/b", "");
+    let mails = operation("mails", "/c", "");
+    for (before, after) in [
+        (operation("payouts", "/a", "money = true") + &other, other.clone()),
+        (operation("payouts", "/a", ""), other.clone() + &mails),
+    ] {
+        let found = warnings(&before, &after);
+        let [("operation-renamed", message)] = &found[..] else { panic!("{after}{found:?}") };
+        assert!(message.contains("no longer listed") && !message.contains("mails"), "{message}");
+    }
+}
+
+#[test]
 fn change_that_no_declaration_can_bridge_is_warned_of() {
     let payouts = |lines| operation("payouts", "/pay/{kind}", lines);
     let scopes = |fields| format!("[defaults]\nscope_by = {fields}\n");
