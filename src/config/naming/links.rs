@@ -76,7 +76,8 @@ impl<'a> PolicyChange<'a> {
 
     /// The former names, in either policy, that the change gives to another operation.
     pub(super) fn redirected_names(&self) -> Vec<&'a String> {
-        let (old, new) = (self.old, self.new);
+        let old = self.old;
+        let new = self.new;
         let declared = old.by_former_name.keys().chain(new.by_former_name.keys());
         let now_listed = new.by_name.keys().filter(|name| old.is_former_name(name));
 

@@ -120,7 +120,8 @@ impl<'a> PolicyChange<'a> {
 
     /// Warns unless the name of `old` still leads to the records of `heir`.
     fn of_name(&self, old: &OperationSettings, heir: &OperationSettings) -> Option<Warning> {
-        let (former, current) = (&old.name, &heir.name);
+        let former = &old.name;
+        let current = &heir.name;
         let reached = self.new.named(former);
         let leads_to_heir = reached.as_ref().is_some_and(|route| {
             route.settings.name == *current && (old.service.is_some() || route.name == *current)
@@ -195,7 +196,8 @@ fn of_values(label: &str, old: &OperationSettings, new: &OperationSettings) -> V
     let fields = |sources: &[Source]| Vec::from_iter(sources.iter().map(Source::to_string));
     let is_replaced =
         |old: &[Source], new: &[Source]| old.len() == new.len() && fields(old) != fields(new);
-    let (old_key, new_key) = (&old.keys.natural, &new.keys.natural);
+    let old_key = &old.keys.natural;
+    let new_key = &new.keys.natural;
     let loses_natural_key = !old_key.is_empty() && new_key.is_empty();
 
     let changes = [

@@ -47,7 +47,8 @@ pub(super) fn admit(subject: Subject<'_>, headers: &HeaderMap) -> Option<String>
 
 /// Gives the route a `tenant`, and leaves the mode of authentication as it is.
 pub(super) fn admit_guests(subject: Subject<'_>) -> Option<String> {
-    let (auth, settings) = (&subject.policy.auth_options, subject.settings);
+    let auth = &subject.policy.auth_options;
+    let settings = subject.settings;
     let keeps_record = match auth.rotation() {
         Some(Rotation::Rotating) => settings.isolate == Isolate::Tenant,
         // Guests have keys of their own, and a browser gains a cookie without being asked. Under

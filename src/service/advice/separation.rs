@@ -47,7 +47,8 @@ pub(super) fn separate(
 
 /// Whether oncegate itself can name a caller by this header.
 fn is_verified(subject: Subject<'_>, name: &HeaderName) -> bool {
-    let (policy, auth) = (subject.policy, &subject.policy.auth_options);
+    let policy = subject.policy;
+    let auth = &policy.auth_options;
     let mut api_keys = policy.tenants.iter().flat_map(|tenant| &tenant.credentials);
     let has_api_keys = api_keys.any(|key| key.gateway);
     (name == AUTHORIZATION && (has_api_keys || policy.auth.jwt.is_some()))
