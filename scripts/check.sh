@@ -53,6 +53,7 @@ dependencies() {
 lint() {
     step "format" cargo fmt --all --check
     step "shape" shape
+    step "features" scripts/ci/same-features.sh
 
     # Clippy checks our crates one after another, which leaves a core to the other linters.
     step "lint" scripts/ci/lint.sh &

@@ -369,7 +369,7 @@ fn every_dependency_has_its_reason_in_the_architecture() {
 fn the_readmes_commands_exist() {
     let readme = fs::read_to_string(root().join("README.md")).unwrap();
     let test = "cargo test --profile quick --test product guarantees";
-    for command in ["cargo run --profile quick -- dev", test] {
+    for command in ["cargo run --profile quick --features testing -- dev", test] {
         assert!(readme.contains(command), "the README does not name `{command}`");
     }
     for word in readme.split(|c: char| c.is_whitespace() || matches!(c, '`' | '(' | ')' | ',')) {

@@ -2,7 +2,7 @@
 //!
 //! Nodes 2 and 3 have moved with copies of their disks. Any of the five hosts can then start, stop
 //! or lose a link, a former host can get a newer copy, and a client pays once. The cluster settles
-//! after each event, so the model has no timeouts; `tests/sim/copies` covers those.
+//! after each event, so the model has no timeouts; `cluster/tests/sim/copies` covers those.
 //!
 //! `docs/internals/operations.md` states the rule and the limits of these properties.
 

@@ -1,19 +1,25 @@
 #!/usr/bin/env bash
-# Runs the README's first command, and replays a key. Every other server in CI has the feature `testing`.
+# Runs the README's first command, and replays a key. It first does so without the feature `testing`,
+# which every other server in CI has.
 # Needs curl, ip, and permission to create user namespaces.
 #
 # usage: scripts/ci/first-command.sh [--build]
-#   --build  only compile it
+#   --build  only compile both
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-read -ra command < <(grep -o '^cargo run [^#]*' README.md)
 
 # The command uses fixed ports, so it runs in a network of its own once it is built.
 if [[ ${1-} != --isolated ]]; then
-    CARGO_TERM_QUIET=true "${command[@]}" --help >/dev/null
-    [[ ${1-} != --build ]] || exit 0
-    exec unshare --map-root-user --net scripts/ci/first-command.sh --isolated
+    readme=$(grep -o '^cargo run [^#]*' README.md)
+    for line in "${readme/--features testing /}" "$readme"; do
+        read -ra command <<<"$line"
+        CARGO_TERM_QUIET=true "${command[@]}" --help >/dev/null
+        [[ ${1-} == --build ]] ||
+            unshare --map-root-user --net scripts/ci/first-command.sh --isolated "${command[@]}"
+    done
+    exit 0
 fi
+command=("${@:2}")
 PATH=$PATH:/usr/sbin ip link set lo up
 
 work=$(mktemp -d)

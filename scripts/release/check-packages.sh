@@ -56,7 +56,7 @@ fi
 if [[ -z $binary ]]; then
     unset ONCEGATE_COMMIT
     target=$(realpath -m "${CARGO_TARGET_DIR:-target}") commit=$(git rev-parse HEAD)
-    cargo package --workspace --locked --target-dir "$target"
+    cargo package --workspace --exclude oncegate-test-features --locked --target-dir "$target"
     cargo install --locked --git "file://$PWD" --rev "$commit" \
         --profile "$profile" --target-dir "$target" --root "$work/installed" oncegate
     binary=$work/installed/bin/oncegate

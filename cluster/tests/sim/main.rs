@@ -145,7 +145,10 @@ fn no_seed_breaks_a_rule() {
             writeln!(complaint, "seed {seed}: {violation}").unwrap();
         }
     }
-    assert!(failed.is_empty(), "\n{complaint}run one again: SIM_SEED=17 cargo test --test sim");
+    assert!(
+        failed.is_empty(),
+        "\n{complaint}run one again: SIM_SEED=17 cargo test -p oncegate-cluster --test sim"
+    );
     assert_eq!(coverage.missing(), [""; 0], "what was never there was not tested");
 }
 
