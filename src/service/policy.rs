@@ -18,6 +18,7 @@ mod reload;
 mod restore;
 pub(crate) mod retry;
 mod sets;
+mod settings;
 pub(crate) mod since_backup;
 mod spellings;
 #[cfg(test)]

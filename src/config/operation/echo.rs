@@ -17,9 +17,8 @@ const INTERACTION_ID: &str = "x-fapi-interaction-id";
 const DIRECTIVES: [&str; 5] =
     ["access-control-", "alt-svc", "clear-site-data", "refresh", "strict-transport-security"];
 
-/// `None` if the policy does not have the setting.
 #[derive(Clone, Debug)]
-pub(crate) struct EchoHeaders(Option<Vec<HeaderName>>);
+pub(crate) struct EchoHeaders(Vec<HeaderName>);
 
 impl EchoHeaders {
     /// Reports invalid names, which rejects the policy.
@@ -41,15 +40,11 @@ impl EchoHeaders {
         if names.len() > HEADERS_MAX {
             section.wrong_value("echo_headers", &format!("may list at most {HEADERS_MAX} headers"));
         }
-        Self(section.has("echo_headers").then_some(names))
-    }
-
-    pub(crate) fn is_set(&self) -> bool {
-        self.0.is_some()
+        Self(names)
     }
 
     pub(crate) fn names(&self) -> &[HeaderName] {
-        self.0.as_deref().unwrap_or_default()
+        &self.0
     }
 
     /// The lines of a request that replace those of its response.

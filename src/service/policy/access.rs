@@ -1,19 +1,11 @@
 //! Decides whether a policy change may give a caller or an admin access that it lacked.
 //!
-//! Only the changes that are listed here are known not to. Any other counts as widening, so a new
-//! setting is safe before anyone has classified it.
+//! The table in `settings.rs` has each setting's rule. An unknown setting counts as widening.
 
 use toml::Value;
 
 use super::diff::{Change, Difference};
-
-/// The settings of an operation that decide how its keys and responses are handled, and not who may
-/// send or resolve its requests.
-const HANDLING: &str = "answer_within compress downstream error_body fingerprint headers \
-    indeterminate_status isolate key_from key_max lease max_execution max_snapshot mismatch_status \
-    mode money name natural_key on_unknown profile protect reconcile references replay required \
-    respond retention retry_budget scope scope_by service short_retention store store_headers \
-    stream wait echo_headers";
+use super::settings::{self, Access, When};
 
 /// The settings through which `next` may give access that `active` does not.
 pub(crate) fn widened_access(active: &str, next: &str) -> Vec<String> {
@@ -28,19 +20,7 @@ pub(crate) fn revived_access(active: &str, earlier: &str) -> (Vec<String>, Vec<S
     let (difference, mut revived, mut rest) =
         (Difference::between(active, earlier), vec![], vec![]);
     for change in difference.changes.iter().filter(|it| difference.may_widen(it)) {
-        let admits = match change.path.keys()[..] {
-            ["auth", "api_key_header"]
-            | ["auth", "passthrough", "credentials"]
-            | ["auth", _, "ca_file" | "cache" | "timeout" | "from" | "secret_header"]
-            | ["sso", "ca_file"] => false,
-            ["admin" | "auth" | "sso", ..]
-            | ["tenant", "name" | "credentials", ..]
-            | ["operation", "former_names"]
-            | ["operation" | "defaults", "tenant" | "second_approval" | "match" | "aliases"] => {
-                true
-            }
-            _ => false,
-        };
+        let admits = matches!(settings::access(&change.path.keys()), Access::Admits(_));
         if admits { &mut revived } else { &mut rest }.push(change.path.to_string());
     }
     (revived, rest)
@@ -49,51 +29,30 @@ pub(crate) fn revived_access(active: &str, earlier: &str) -> (Vec<String>, Vec<S
 impl Difference {
     /// Whether one of its changes may widen access.
     pub(super) fn may_widen(&self, change: &Change) -> bool {
-        let (path, after) = (&change.path, change.after.as_ref());
-        let (is_added, is_removed) = (change.before.is_none(), after.is_none());
-        // Removing a single setting restores its default, which may allow more.
-        let is_table_removed = || self.removes_table_of(path);
-        let is_safe = match path.keys()[..] {
-            // These have a value of their own only while they are empty.
-            ["admin" | "auth" | "defaults" | "homes" | "operation" | "service" | "tenant"]
-            | ["tenant", "credentials"] => true,
-            ["protect"]
-            | ["audit", "retention"]
-            | ["rate_limit", "per_second" | "burst"]
-            | ["encryption", "required_key" | "digest_key"]
-            | ["homes", "name" | "shards" | "prefer" | "survive"]
-            | ["service", "name" | "hosts" | "path"]
-            | ["tenant", "home" | "quota", ..]
-            | ["operation" | "defaults", "forward", "key"] => true,
-            // A new admin or credential is reported by its token, group or key.
-            ["admin", "name"] | ["tenant", "credentials", "name"] => true,
-            ["admin", "role"] => is_added || is_removed || after == Some(&"viewer".into()),
-            ["admin", "tenants"] | ["tenant", "credentials", "use"] => {
-                is_added || is_table_removed() || is_subset(change)
-            }
-            ["admin", "token_sha256" | "group"]
-            | ["tenant", "name"]
-            | ["tenant", "credentials", "api_key_sha256"]
-            | ["cors", "origins"]
-            | ["operation" | "defaults", "tenant"] => is_removed || is_subset(change),
-            ["sso", "audience"] => is_removed,
-            ["sso", _] | ["auth", "jwt" | "forward" | "passthrough" | "trusted_header", _] => {
-                is_table_removed()
-            }
-            ["auth", "unlisted_tenants"] => after == Some(&"reject".into()),
-            ["operation" | "defaults", "second_approval"] => {
-                after == Some(&true.into()) || change.before == Some(false.into())
-            }
-            ["operation", setting @ ("match" | "aliases")] => {
-                (is_added && setting == "match")
-                    || !["tenant", "second_approval"].iter().any(|it| self.sets_beside(path, it))
-            }
-            // The records of a former name gain or lose the operation's second approval.
-            ["operation", "former_names"] => !self.sets_beside(path, "second_approval"),
-            ["operation" | "defaults", setting, ..] => HANDLING.split(' ').any(|it| it == setting),
-            _ => false,
+        let when = match settings::access(&change.path.keys()) {
+            Access::Neutral | Access::Table => return false,
+            Access::Widens(when) | Access::Admits(when) => when,
         };
-        !is_safe
+
+        let after = change.after.as_ref();
+        let is_added = change.before.is_none();
+        let is_removed = after.is_none();
+        let is_table_removed = || self.removes_table_of(&change.path);
+        let sets = |key| self.sets_beside(&change.path, key);
+
+        match when {
+            When::Always => true,
+            When::Gained => !(is_removed || is_subset(change)),
+            When::Limit => !(is_added || is_table_removed() || is_subset(change)),
+            When::UnlessRemoved => !is_removed,
+            When::UnlessTableRemoved => !is_table_removed(),
+            When::UnlessRejecting => after != Some(&"reject".into()),
+            When::Role => !(is_added || is_removed || after == Some(&"viewer".into())),
+            When::Approval => after != Some(&true.into()) && change.before != Some(false.into()),
+            When::Route => !is_added && (sets("tenant") || sets("second_approval")),
+            When::Alias => sets("tenant") || sets("second_approval"),
+            When::FormerName => sets("second_approval"),
+        }
     }
 }
 

@@ -4,15 +4,12 @@ use cluster::meta::SetError;
 
 use super::apply::{ApplyError, ApplyReport};
 use super::diff::{Change, Difference};
+use super::settings::{self, Audit};
 use crate::service::audit::{Ending, Entry};
 
 /// The most differences that an entry lists, and the most bytes of each.
 const LINES_MAX: usize = 25;
 const LINE_BYTES_MAX: usize = 160;
-
-/// The settings whose values are listed. Any other may hold a secret or its digest.
-const PUBLIC_SETTINGS: &str = "former_names group home match mode money name on_unknown protect \
-    required journal resume_auth resume_for retention role second_approval tenants use";
 
 /// What the entry records beyond the author's name and the change.
 #[derive(Clone, Debug, Default)]
@@ -51,11 +48,7 @@ pub(super) fn ending(result: &Result<ApplyReport, ApplyError>) -> Ending {
 /// The lines that an entry lists. They have a setting's value only if it is public.
 pub(super) fn redacted(difference: &Difference) -> Vec<String> {
     let line = |change: &Change| {
-        let keys = change.path.keys();
-        // The names within a lookup's settings are the operator's own.
-        let is_public = PUBLIC_SETTINGS.split(' ').any(|it| keys.last() == Some(&it))
-            && !keys.contains(&"reconcile");
-        let mut line = if is_public {
+        let mut line = if settings::audit(&change.path.keys()) == Audit::Shown {
             change.to_string()
         } else {
             format!("{} {}", change.sign(), change.path)

@@ -1,12 +1,13 @@
 //! Restricts policy changes while some members run an earlier release.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use cluster::SubmitError;
 use cluster::features::{
     BASELINE, ENVELOPES, FORMER_NAMINGS, LARGE_POLICIES, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7,
-    RELEASE_0_8, RELEASE_0_10, REST_ROUTES,
+    RELEASE_0_8, RELEASE_0_10, REST_ROUTES, SUPPORTED,
 };
 use cluster::meta::{INLINE_POLICY_BYTES_MAX, PolicyDocument};
 use futures_util::future::try_join_all;
@@ -15,6 +16,7 @@ use super::apply::{ApplyError, listed};
 use super::barrier::{PAUSE, STEP};
 use super::document::{has_rest_routes, rejecting_unlisted};
 use super::plan::Plan;
+use super::settings;
 use crate::config::policy::{baseline, route_lists};
 use crate::config::reconcile::StatusMapping;
 use crate::config::{Diagnostic, JournalDeclaration, OperationSettings, Policy};
@@ -39,42 +41,7 @@ pub(super) async fn keep_compatible(
     warnings: &mut [Diagnostic],
 ) -> Result<(), ApplyError> {
     refuse_route_lists(backend, &next.text).await?;
-    // A backup's former namings may have the setting even if its policy has not.
-    if policy.with_former().flat_map(Policy::listed).any(|it| it.former_names.is_some())
-        && !has_feature(backend, RELEASE_0_10).await
-    {
-        return Err(ApplyError::SettingPending("operation.former_names".to_owned(), RELEASE_0_10));
-    }
-    if policy.listed().any(|operation| operation.requires_journal())
-        && !has_feature(backend, RELEASE_0_6).await
-    {
-        return Err(ApplyError::SettingPending("operation.journal".to_owned(), RELEASE_0_6));
-    }
-    if let Some(setting) = setting_after_0_6(policy)
-        && !has_feature(backend, RELEASE_0_7).await
-    {
-        return Err(ApplyError::SettingPending(setting.to_owned(), RELEASE_0_7));
-    }
-    if policy.auth_options.forward.as_ref().is_some_and(|forward| forward.has_caller_list)
-        && !has_feature(backend, RELEASE_0_8).await
-    {
-        let setting = "auth.forward.caller = [...]".to_owned();
-        return Err(ApplyError::SettingPending(setting, RELEASE_0_8));
-    }
-    if policy.routes.ranks_spellings && !has_feature(backend, RELEASE_0_6).await {
-        let setting = "for path spellings in a backup of 0.6.0".to_owned();
-        return Err(ApplyError::SettingPending(setting, RELEASE_0_6));
-    }
-    if let Some(setting) = route_after_0_4(policy)
-        && !has_feature(backend, RELEASE_0_5).await
-    {
-        return Err(ApplyError::SettingPending(setting.to_owned(), RELEASE_0_5));
-    }
-    if let Some(setting) = setting_after_0_3(policy)
-        && !has_feature(backend, ENVELOPES).await
-    {
-        return Err(ApplyError::SettingPending(setting.to_owned(), ENVELOPES));
-    }
+    refuse_newer_settings(backend, &next.text, policy).await?;
     if backend.features().active >= SETTINGS_AFTER_0_2 {
         return Ok(());
     }
@@ -108,57 +75,81 @@ pub(super) async fn keep_compatible(
     Ok(())
 }
 
-/// A setting of the policy that release 0.6.0 cannot read.
-fn setting_after_0_6(policy: &Policy) -> Option<&'static str> {
+/// Refuses what a member from release 0.3.0 on cannot read. The two earlier releases have lists of
+/// their own in [`baseline`].
+async fn refuse_newer_settings(
+    backend: &Store,
+    text: &str,
+    policy: &Policy,
+) -> Result<(), ApplyError> {
+    if backend.features().active >= SUPPORTED {
+        return Ok(());
+    }
+    let text = text.to_owned();
+    let setting = offload::run_unqueued(text.len(), move || settings::newest(&text)).await;
+    let setting = setting.filter(|(_, since)| *since > SETTINGS_AFTER_0_2);
+
+    let newest = newer_values(policy).chain(setting).min_by_key(|(_, since)| Reverse(*since));
+    if let Some((name, since)) = newest
+        && !has_feature(backend, since).await
+    {
+        return Err(ApplyError::SettingPending(name.to_owned(), since));
+    }
+    Ok(())
+}
+
+/// What needs a later feature version than its setting does, with that version.
+fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + use<> {
+    let listed = |has: fn(&OperationSettings) -> bool| policy.listed().any(has);
+    let any = |has: fn(&OperationSettings) -> bool| policy.with_unlisted().any(has);
     let forward = policy.auth_options.forward.as_ref();
-    let is_always =
-        |operation: &OperationSettings| operation.journal() == Some(JournalDeclaration::Always);
-    let settings = [
-        (policy.listed().any(is_always), "operation.journal = \"always\""),
-        (policy.with_unlisted().any(|it| it.expiry.is_set()), "on_unknown = \"expire\""),
-        (forward.is_some_and(|it| it.caller.is_json()), "auth.forward.caller"),
-        (forward.is_some_and(|it| it.target.is_path()), "auth.forward.url with a path"),
-    ];
-    settings.into_iter().find_map(|(is_used, setting)| is_used.then_some(setting))
-}
+    let maps_status = |operation: &OperationSettings| {
+        let status = operation.reconcile.as_ref().map(|lookup| &lookup.response.status);
+        status.is_some_and(|status| !matches!(status, StatusMapping::Fixed(..300)))
+    };
+    // A backup's former namings may have the setting even if its policy has not.
+    let had_former_names =
+        policy.with_former().flat_map(Policy::listed).any(|it| it.former_names.is_some());
 
-/// What release 0.4.0 would reject or match differently in the policy's routes.
-fn route_after_0_4(policy: &Policy) -> Option<&'static str> {
-    let settings = [
-        (policy.listed().any(|it| !it.aliases.is_empty()), "operation.aliases"),
+    let values = [
+        (RELEASE_0_10, "operation.former_names", had_former_names),
+        (RELEASE_0_8, "auth.forward.caller = [...]", forward.is_some_and(|it| it.has_caller_list)),
         (
-            policy.with_unlisted().any(|it| it.protocol == Protocol::ServerAction),
+            RELEASE_0_7,
+            "operation.journal = \"always\"",
+            listed(|it| it.journal() == Some(JournalDeclaration::Always)),
+        ),
+        (RELEASE_0_7, "on_unknown = \"expire\"", any(|it| it.expiry.is_set())),
+        (
+            RELEASE_0_7,
+            "auth.forward.url with a path",
+            forward.is_some_and(|it| it.target.is_path()),
+        ),
+        (RELEASE_0_6, "for path spellings in a backup of 0.6.0", policy.routes.ranks_spellings),
+        (
+            RELEASE_0_5,
             "operation.profile = \"nextjs\"",
+            any(|it| it.protocol == Protocol::ServerAction),
         ),
         (
-            policy.listed().any(|it| it.resume.is_some() && it.timing.early),
+            RELEASE_0_5,
             "operation.respond = \"early\" with \"resume\"",
+            listed(|it| it.resume.is_some() && it.timing.early),
         ),
-        (policy.stores_requests(), "operation.resume_for"),
-        (policy.routes.has_crossing, "operation.match with routes that tie"),
-        (policy.routes.merges_spellings, "for path spellings in a backup of 0.5.0"),
+        (RELEASE_0_5, "operation.match with routes that tie", policy.routes.has_crossing),
+        (RELEASE_0_5, "for path spellings in a backup of 0.5.0", policy.routes.merges_spellings),
+        (ENVELOPES, "operation.reconcile.response.status, unless it is a 2xx", listed(maps_status)),
+        (ENVELOPES, "operation.forward.key = \"scoped\"", any(|it| it.is_key_scoped)),
+        (ENVELOPES, "operation.on_unknown = \"resume\"", listed(|it| it.resume.is_some())),
+        (
+            ENVELOPES,
+            "operation.store with a condition on the body",
+            any(|it| it.body_rules.is_some()),
+        ),
+        (ENVELOPES, "operation.profile = \"json-rpc\"", any(|it| it.protocol == Protocol::JsonRpc)),
+        (ENVELOPES, "a \"proto:\" field", any(OperationSettings::reads_protobuf)),
     ];
-    settings.into_iter().find_map(|(is_used, setting)| is_used.then_some(setting))
-}
-
-/// A setting of the policy that release 0.3.0 cannot read.
-fn setting_after_0_3(policy: &Policy) -> Option<&'static str> {
-    let any = || policy.listed().chain([policy.defaults()]);
-    let maps_status = policy
-        .listed()
-        .filter_map(|it| it.reconcile.as_ref())
-        .any(|it| !matches!(it.response.status, StatusMapping::Fixed(..300)));
-    let settings = [
-        (maps_status, "operation.reconcile.response.status, unless it is a 2xx"),
-        (any().any(|it| it.is_key_scoped), "operation.forward.key = \"scoped\""),
-        (policy.listed().any(|it| it.resume.is_some()), "operation.on_unknown = \"resume\""),
-        (any().any(|it| it.body_rules.is_some()), "operation.store with a condition on the body"),
-        (any().any(|it| it.protocol == Protocol::JsonRpc), "operation.profile = \"json-rpc\""),
-        (any().any(|it| it.reads_protobuf()), "a \"proto:\" field"),
-        (any().any(|it| it.echo.is_set()), "operation.echo_headers"),
-        (policy.admin_options.sso.as_ref().is_some_and(|it| it.scopes.is_some()), "sso.scopes"),
-    ];
-    settings.into_iter().find_map(|(is_used, setting)| is_used.then_some(setting))
+    values.into_iter().filter_map(|(since, name, is_used)| is_used.then_some((name, since)))
 }
 
 /// Refuses a list in `match` until every member can read one.
