@@ -393,9 +393,11 @@ impl From<SubmitError> for Problem {
                 Self::new(Code::QuotaExceeded, detail).retry_after(QUOTA_RETRY)
             }
             SubmitError::NameTooLong => Self::invalid(detail),
-            SubmitError::ClockNotTrusted => Self::unavailable(format!(
-                "{detail}; a clock is wrong, or no majority of the nodes answers to confirm it"
-            )),
+            // A process confirms its clock with a majority, whose loss is the usual cause.
+            SubmitError::ClockNotTrusted => Self::unavailable(
+                "no majority of the nodes is reachable, or a clock is not trusted; nothing was \
+                 changed",
+            ),
             _ => Self::unavailable(detail),
         }
     }

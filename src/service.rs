@@ -15,6 +15,7 @@ pub(crate) mod latency;
 pub(crate) mod misrouted;
 pub(crate) mod naming;
 pub(crate) mod next;
+pub(crate) mod other_operation;
 pub(crate) mod policy;
 pub(crate) mod quarantine;
 pub mod rate_limit;

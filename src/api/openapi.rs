@@ -98,6 +98,8 @@ fn problem_schema() -> Value {
             "retryable": field("boolean", "Whether to resend the request unchanged"),
             "executed": { "type": "string", "enum": executed },
             "differs": { "type": "array", "items": field("string", "A field that changed") },
+            "differs_in": { "type": "array", "items": field("string", "A part that changed") },
+            "other_operation": field("string", "The operation that has used the key"),
             "fence": field("integer", "The fence of this attempt's expired grant"),
             "token": field("string", "The token of this attempt's expired grant"),
         },

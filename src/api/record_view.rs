@@ -13,6 +13,9 @@ use super::claims::response::ResponseView;
 pub(crate) const STATES: [&str; 6] =
     ["claimed", "claimable", "indeterminate", "completed", "released", "forgotten"];
 
+/// The media type in which the client libraries store a final error.
+const FINAL_ERROR: &str = "application/vnd.oncegate.error+json-seq";
+
 /// A record, without the fields that do not apply to its state.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub(crate) struct RecordView<'a> {
@@ -67,6 +70,9 @@ pub(crate) struct CompletionView<'a> {
     retain_until: Option<String>,
     expires_in_s: Option<u64>,
     by_operator: bool,
+    /// Set if a worker's work failed for good. Such an error is stored with status 200.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) final_error: bool,
     #[serde(borrow)]
     pub(crate) revisions: Vec<RevisionView<'a>>,
 }
@@ -179,6 +185,7 @@ fn generation_view<'a>(
                 retain_until: retain_until.map(time),
                 expires_in_s: retain_until.map(|end| end.since(now).get() / 1000),
                 by_operator: *by_operator,
+                final_error: revisions.last().is_some_and(is_final_error),
                 revisions: revisions.iter().enumerate().map(revision).collect(),
             });
         }
@@ -186,6 +193,11 @@ fn generation_view<'a>(
         State::Forgotten { until } => shown.free_at = Some(time(*until)),
     }
     shown
+}
+
+fn is_final_error(revision: &Revision) -> bool {
+    let mut headers = revision.response.headers.iter();
+    headers.any(|header| header.name == "content-type" && header.value == FINAL_ERROR.as_bytes())
 }
 
 fn revision((revision, stored): (usize, &Revision)) -> RevisionView<'_> {

@@ -9,6 +9,10 @@ const PREFIX: &str = "urn:uuid:";
 /// digits and the last four, which leaves 58 random bits.
 const CUSTOM_VERSION: &str = "8";
 
+/// The `instance` of an error response, for the access log.
+#[derive(Clone)]
+pub(crate) struct Instance(pub(crate) String);
+
 pub(super) fn new(log_id: Option<u64>) -> String {
     let random = random_uuid();
     let Some(log_id) = log_id else { return format!("{PREFIX}{random}") };

@@ -77,6 +77,7 @@ impl Style {
         let item = problem.item();
         let (code, retryable) = (problem.code, problem.retryable);
         response.extensions_mut().insert(code);
+        response.extensions_mut().insert(super::instance::Instance(instance));
         let (detail, executed) = (problem.detail, problem.executed);
         response.extensions_mut().insert(Summary { detail, retryable, executed });
         let headers = response.headers_mut();

@@ -188,7 +188,7 @@ fn a_key_that_cannot_be_read_has_its_own_code() {
 }
 
 #[test]
-fn untrusted_clock_names_a_missing_majority_too() {
+fn untrusted_clock_names_a_missing_majority_first() {
     let problem = Problem::from(SubmitError::ClockNotTrusted).limited_to_attempt();
-    assert!(problem.detail.contains("no majority"), "{}", problem.detail);
+    assert!(problem.detail.starts_with("no majority"), "{}", problem.detail);
 }

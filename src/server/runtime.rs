@@ -252,7 +252,7 @@ impl HostedGateway {
     ) -> Result<Self, ServerError> {
         let ProcessContext { folder, memory, limits, edge, gateway_serves, .. } = context.clone();
         if let Ok(address) = listener.listener.local_addr() {
-            details::name_gateway(address);
+            details::name_gateway(address, client.status().id.map(|id| id.0), &settings.region);
         }
         let socket = listener.listener.try_clone();
         let socket =

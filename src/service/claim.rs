@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::features::{RELEASE_0_7, RELEASE_0_8};
+use cluster::features::{RELEASE_0_7, RELEASE_0_8, RELEASE_0_10};
 use http::HeaderMap;
 use protocol::fingerprint::OutlineKey;
 use protocol::internal::Claim;
@@ -12,7 +12,7 @@ use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, Scope, Token};
 
 use super::backend::Store;
 use super::claim_input::{ClaimContent, ClaimInput};
-use super::details::{Details, NewDetails, Origin, UpstreamKey};
+use super::details::{Details, NewDetails, Origin, UpstreamKey, own_gateway};
 use super::journal::Proof;
 use super::naming::{ForwardedKey, NamedRecord};
 use crate::auth::tenant::{Identity, requires_match, shares_with_unverified};
@@ -110,6 +110,7 @@ impl<'a> ClaimBuilder<'a> {
         let journal = journal.filter(|_| self.may_resume);
         let input =
             input.routed_as(self.record.upstream_key.as_ref().map(|_| route.settings.clone()));
+        let is_gateway = self.record.upstream_key.is_some();
         let mut prepared = self.finish(store, input, |_| name)?;
         let claim = &mut prepared.claim;
         claim.journal = journal;
@@ -123,7 +124,13 @@ impl<'a> ClaimBuilder<'a> {
             let details = Details::decode(&claim.name, details.as_deref(), Fence::new(0, 0));
             claim.set_search_terms(details.terms());
         }
-        if let Some(details) = details {
+        if let Some(mut details) = details {
+            if store.supports(RELEASE_0_10) {
+                prepared.input.comparison(route.settings).put(&mut details);
+                if let Some(gateway) = own_gateway().filter(|_| is_gateway) {
+                    gateway.put_place(&mut details);
+                }
+            }
             claim.print.set_details(details).expect("encoded details are bounded");
         }
         super::quarantine::mark(claim, store, policy, route, tenant);

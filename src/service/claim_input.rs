@@ -3,6 +3,9 @@
 //! It is needed to recompute the fingerprint under an existing record's rules, and to report which
 //! fields differ on key reuse.
 
+mod escapes;
+mod parts;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,6 +16,7 @@ use protocol::fingerprint::{self, ListedHeader, OutlineKey, RequestParts, Rules}
 use protocol::internal::RequestDigest;
 use sha2::{Digest, Sha256};
 
+use self::escapes::Escapes;
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::{OperationSettings, Source};
 use crate::net::body::decompress::Content;
@@ -21,6 +25,7 @@ use crate::problem::{Code, OTHER_CREDENTIAL, Problem};
 use crate::protocols::effect::router;
 use crate::protocols::{FieldSource, ParsedBody, Protocol, RequestShape};
 use crate::service::advice::Site;
+use crate::service::details::{Comparison, Details};
 use crate::service::naming::{Framework, Spelling};
 use crate::service::sub_account;
 use crate::telemetry::log_limit::LogLimit;
@@ -184,8 +189,10 @@ impl ClaimInput {
                           spelling of its path; if this is a retry, spell the path as before";
             return Problem::new(Code::KeyReused, detail).may_have_executed();
         }
-        let problem = Problem::reused(differences);
-        if self.caller.is_some() || !self.may_meet_bound {
+        let is_same_caller = self.caller.is_some() || !self.may_meet_bound;
+        let parts = self.differing_parts(stored, !differences.is_empty(), is_same_caller);
+        let problem = parts::reused(differences, parts);
+        if is_same_caller {
             return problem;
         }
         let detail = "this key was already used with a different request or credential; if this \
@@ -215,11 +222,22 @@ impl ClaimInput {
 
     /// Computes the digest under an operation's settings.
     pub(crate) fn request_digest(&self, settings: &OperationSettings) -> RequestDigest {
-        self.digest(&settings.fingerprint, settings.protocol)
+        self.digest(&settings.fingerprint, settings.protocol, Escapes::AsSent)
     }
 
-    fn digest(&self, rules: &Rules, protocol: Protocol) -> RequestDigest {
-        let mut request_digest = self.unbound_digest(rules, protocol);
+    /// What the record keeps beside that digest, to compare later requests.
+    pub(crate) fn comparison(&self, settings: &OperationSettings) -> Comparison {
+        let rules = &settings.fingerprint;
+        let respelled = self.request().and_then(|it| escapes::normalized(it.compared_target()));
+        let normalized = || self.digest(rules, settings.protocol, Escapes::Normalized);
+        Comparison {
+            normalized_digest: respelled.map(|_| normalized().fingerprint.digest),
+            parts: self.part_hashes(rules),
+        }
+    }
+
+    fn digest(&self, rules: &Rules, protocol: Protocol, escapes: Escapes) -> RequestDigest {
+        let mut request_digest = self.unbound_digest(rules, protocol, escapes);
         if let Some(caller) =
             self.caller.filter(|_| request_digest.fingerprint != Fingerprint::UNKNOWN)
         {
@@ -230,14 +248,20 @@ impl ClaimInput {
         request_digest
     }
 
-    fn unbound_digest(&self, rules: &Rules, protocol: Protocol) -> RequestDigest {
+    fn unbound_digest(&self, rules: &Rules, protocol: Protocol, escapes: Escapes) -> RequestDigest {
         match &self.content {
             ClaimContent::Opaque(fingerprint) => (*fingerprint).into(),
             ClaimContent::Payload(json) => {
                 RequestDigest::of(&fingerprint::FingerprintInput::Payload(json), rules, self.key())
             }
             ClaimContent::Request(request) => request.with_parts(rules, protocol, |parts| {
-                let input = fingerprint::FingerprintInput::Request(parts);
+                let respelled = match escapes {
+                    Escapes::AsSent => None,
+                    Escapes::Normalized => escapes::normalized(parts.target),
+                };
+                let target = respelled.as_deref().unwrap_or(parts.target);
+                let input =
+                    fingerprint::FingerprintInput::Request(RequestParts { target, ..parts });
                 let mut digest = RequestDigest::of(&input, rules, self.key());
                 if let Some(version) = protocol.fingerprint_version() {
                     digest.fingerprint.version = version;
@@ -261,7 +285,7 @@ impl ClaimInput {
             return None;
         }
         let differs = version != own.fingerprint.version || stored.rules() != own.rules();
-        let digest = |input: &Self| input.digest(stored.rules(), protocol);
+        let digest = |input: &Self| input.digest(stored.rules(), protocol, Escapes::AsSent);
         let others = match &self.content {
             ClaimContent::Request(request) => request.with_other_targets(),
             _ => Vec::new(),
@@ -269,9 +293,34 @@ impl ClaimInput {
         let others = others.into_iter().map(ClaimContent::Request);
         let others = others.map(|content| digest(&Self { content, ..self.clone() }));
         let mut digests = differs.then(|| digest(self)).into_iter().chain(others);
-        let mut request_digest = digests.find(|it| it.fingerprint == stored.fingerprint)?;
+        let mut request_digest = digests
+            .find(|it| it.fingerprint == stored.fingerprint)
+            .or_else(|| self.with_stored_escapes(stored, own, protocol))?;
         request_digest.set_details(own.details().unwrap_or_default().to_vec()).ok()?;
         Some(request_digest)
+    }
+
+    /// This request's digest with the fingerprint of `stored`, if the two requests differ only in
+    /// the escapes of their queries.
+    fn with_stored_escapes(
+        &self,
+        stored: &RequestDigest,
+        own: &RequestDigest,
+        protocol: Protocol,
+    ) -> Option<RequestDigest> {
+        let has_query = self.request()?.compared_target().contains('?');
+        if !has_query || stored.fingerprint == own.fingerprint {
+            return None;
+        }
+
+        // A record without a second digest has the usual escapes, or is of an earlier release.
+        let kept = Details::of_digest(stored).comparison.normalized_digest;
+        let mut normalized = self.digest(stored.rules(), protocol, Escapes::Normalized);
+        if normalized.fingerprint.digest != kept.unwrap_or(stored.fingerprint.digest) {
+            return None;
+        }
+        normalized.fingerprint = stored.fingerprint;
+        Some(normalized)
     }
 
     /// Pointers to the fields known to differ from the stored request.

@@ -3,6 +3,7 @@
 //! Every claim carries them, so the encoding is compact: a [head], then fields of a tag, a
 //! length and a value. Readers skip unknown tags. Values are truncated, never rejected.
 
+mod comparison;
 mod head;
 mod origin;
 mod terms;
@@ -15,12 +16,14 @@ use std::collections::BTreeMap;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use protocol::derived::{derived_key, scoped_key};
+use protocol::internal::RequestDigest;
 use protocol::internal::lineage::Attempt;
 use protocol::internal::record::Generation;
 use protocol::{Fence, IdempotencyKey, RecordName};
 
+pub(crate) use self::comparison::{Comparison, PartHashes};
 use self::head::Head;
-pub(crate) use self::origin::{Origin, TraceContext, name_gateway};
+pub(crate) use self::origin::{Origin, Place, TraceContext, name_gateway, own_gateway};
 pub(crate) use self::terms::{Kind, term};
 use super::claim_input::ClaimContent;
 use crate::config::operation::references::{NAME_BYTES_MAX, Reference};
@@ -47,8 +50,15 @@ const NAME: u8 = 11;
 const SCOPED_KEY: u8 = 12;
 /// Only if it differs from `PATH`.
 const CANONICAL_PATH: u8 = 13;
+// These follow all others, from feature version 15.
+const NORMALIZED_DIGEST: u8 = 14;
+const PART_HASHES: u8 = 15;
+/// A node's ID without its leading zero bytes.
+const NODE: u8 = 16;
+const REGION: u8 = 17;
 
-/// The size limit, which leaves room for encryption. All fields but the name always fit.
+/// The size limit, which leaves room for encryption and for the fields of feature version 15. All
+/// fields but the name always fit.
 const BYTES_MAX: usize = 3800;
 
 /// The limit of paths, keys and reference values; the most that a length byte can express.
@@ -91,6 +101,8 @@ pub(crate) struct Details<'a> {
     pub(crate) request_id: Option<String>,
     pub(crate) trace: Option<TraceContext>,
     pub(crate) gateway: Option<&'a str>,
+    pub(crate) place: Option<Place<'a>>,
+    pub(crate) comparison: Comparison,
     /// The client's key, even if the stored name holds its digest.
     pub(crate) key: Option<String>,
     pub(crate) is_key_natural: bool,
@@ -198,6 +210,11 @@ impl<'a> Details<'a> {
         Self::decode(name, Some(&attempt.details), attempt.key_fence)
     }
 
+    /// Decodes the details of a digest whose record is not known. They lack the keys.
+    pub(crate) fn of_digest(digest: &'a RequestDigest) -> Self {
+        Self::decode(&RecordName::from_bytes(Vec::new()), digest.details(), Fence::new(0, 0))
+    }
+
     /// The path as its route spells it. Earlier releases stored only the one that was sent.
     pub(crate) fn routed_path(&self) -> Option<&'a str> {
         self.canonical_path.or(self.path)
@@ -226,6 +243,13 @@ impl<'a> Details<'a> {
                 REQUEST_ID => details.request_id = text.map(str::to_owned),
                 TRACE => details.trace = decode_trace(value),
                 GATEWAY => details.gateway = text,
+                NODE => {
+                    let id = value.iter().fold(0, |id, byte| id << 8 | u64::from(*byte));
+                    details.place = Some(Place::Node(id));
+                }
+                REGION => details.place = text.map(Place::Region),
+                NORMALIZED_DIGEST => details.comparison.normalized_digest = value.try_into().ok(),
+                PART_HASHES => details.comparison.parts = Some(PartHashes::decode(value)),
                 SAME_KEY | DERIVED_KEY | SCOPED_KEY => key_tag = Some(*tag),
                 NAME => real_name.get_or_insert_default().extend_from_slice(value),
                 OTHER_KEY => details.upstream_key = text.map(str::to_owned),

@@ -264,6 +264,10 @@ impl Encryption {
                 );
             }
             Outcome::Stale { record: Some(record) } => self.decrypt_record(name, record)?,
+            // Details that stay opaque only make the comparison stricter.
+            Outcome::Reused { stored } => {
+                let _ = decrypt_details(self.keyring().as_deref(), name, stored);
+            }
             _ => {}
         }
         Ok(output)

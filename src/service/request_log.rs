@@ -23,6 +23,7 @@ use super::replay::REPLAYED;
 use crate::config::RouteMatch;
 use crate::net::listener::{Client, HeaderProbe, Routes};
 use crate::problem::Code;
+use crate::problem::instance::Instance;
 use crate::telemetry::{logs, trace};
 
 const REQUEST_ID: &str = "x-request-id";
@@ -78,6 +79,7 @@ struct Notes {
     id_is_key: bool,
     status: Option<u16>,
     code: Option<Code>,
+    instance: Option<Instance>,
     replayed: bool,
 }
 
@@ -158,6 +160,7 @@ async fn serve(listener: Listener, backend: Store, mut request: Request, next: R
         note(|notes| {
             notes.status = Some(response.status().as_u16());
             notes.code = response.extensions().get().copied();
+            notes.instance = response.extensions().get().cloned();
             notes.replayed |= response.headers().contains_key(REPLAYED);
             if let Some(name) = notes.only_record().filter(|_| notes.replayed)
                 && let Some(span) = trace::sampled()
@@ -220,6 +223,7 @@ impl Entry {
             status = notes.status.unwrap_or(CLIENT_CLOSED),
             duration_ms = self.started.elapsed().as_micros() as f64 / 1000.0,
             code = notes.code.map(Code::name),
+            instance = notes.instance.as_ref().map(|instance| instance.0.as_str()),
             replayed = notes.replayed,
             tenant = notes.tenant(),
             operation = notes.operation(),

@@ -4,6 +4,7 @@ pub(crate) mod bodies;
 pub(crate) mod expect;
 pub(crate) mod latency;
 pub(crate) mod limits;
+mod mismatches;
 pub(crate) mod response_timing;
 pub(crate) mod responses;
 pub(crate) mod routes;

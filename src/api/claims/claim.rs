@@ -23,11 +23,11 @@ use crate::config::{OperationSettings, ReplayMode, duration_text};
 use crate::net::offload;
 use crate::problem::Problem;
 use crate::service::backend::Store;
-use crate::service::blocked_key;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::journal::{Proof, note_grant, wire};
 use crate::service::naming::{self, Located};
 use crate::service::policy::retry::Handled;
+use crate::service::{blocked_key, other_operation};
 
 /// The maximum attempt ID length in bytes, enough for two UUIDs and a host name.
 const ATTEMPT_MAX: usize = 128;
@@ -131,6 +131,10 @@ pub(super) async fn decide(
         Outcome::Indeterminate => {
             let problem = outcome::refused(&decided, indeterminate);
             Err(blocked_key::with_expiry(problem, &store, pending.name()).await)
+        }
+        Outcome::OtherOperation => {
+            let problem = outcome::refused(&decided, indeterminate);
+            Err(other_operation::explain(problem, &store, pending.name()).await)
         }
         _ => Err(outcome::refused(&decided, indeterminate)),
     };

@@ -13,6 +13,8 @@ use crate::telemetry::text::printable;
 
 const LABEL_WIDTH: usize = 14;
 
+const FINAL_ERROR: &str = "error: the work failed for good, and later runs raise that error again";
+
 pub(super) fn show(mut document: Value, as_json: bool) -> Result<(), CliError> {
     if as_json {
         print_document(&document);
@@ -57,6 +59,8 @@ fn fields(shown: &AdminRecord<'_>) -> Vec<(&'static str, Value)> {
     let began_earlier = generation.filter(|current| current.first_granted_at != current.granted_at);
     let completed = record.completed.as_ref();
     let response = completed.and_then(|completed| completed.revisions.last());
+    let status = response.map(|last| last.response.status).or(details.upstream_status);
+    let has_failed = completed.is_some_and(|completed| completed.final_error);
     let request = details.method.zip(details.path).map(|(method, path)| format!("{method} {path}"));
     let resolution = record
         .history
@@ -74,7 +78,8 @@ fn fields(shown: &AdminRecord<'_>) -> Vec<(&'static str, Value)> {
         ("request-id", json!(details.request_id)),
         ("upstream-key", json!(details.upstream_key)),
         ("state", json!(record.state)),
-        ("status", json!(response.map(|last| last.response.status).or(details.upstream_status))),
+        ("status", json!(status.filter(|_| !has_failed))),
+        ("outcome", json!(has_failed.then_some(FINAL_ERROR))),
         ("cause", json!(details.cause)),
         ("blocked-step", json!(generation.and_then(|current| current.blocked_step.as_ref()))),
         ("attempts", json!(generation.map(|current| current.attempts))),

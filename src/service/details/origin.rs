@@ -5,13 +5,39 @@ use std::sync::{LazyLock, OnceLock};
 
 use http::HeaderMap;
 
+use super::{ID_BYTES_MAX, NODE, REGION, put, put_text};
 use crate::telemetry::request_id::RequestId;
 use crate::telemetry::trace_parent::TraceParent;
 
 static HOST: LazyLock<String> =
     LazyLock::new(|| nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned());
 
-static GATEWAY: OnceLock<String> = OnceLock::new();
+static GATEWAY: OnceLock<OwnGateway> = OnceLock::new();
+
+/// The gateway of this process.
+pub(crate) struct OwnGateway {
+    pub(crate) name: String,
+    node: Option<u64>,
+    pub(crate) region: String,
+}
+
+/// Where the gateway that sent a request runs. The metadata has the region of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place<'a> {
+    Node(u64),
+    /// The region of a standalone gateway.
+    Region(&'a str),
+}
+
+impl OwnGateway {
+    /// Appends its [`Place`] to encoded details.
+    pub(crate) fn put_place(&self, out: &mut Vec<u8>) {
+        match self.node {
+            Some(id) => put(out, NODE, &[&id.to_be_bytes()[id.leading_zeros() as usize / 8..]]),
+            None => put_text(out, REGION, &self.region, ID_BYTES_MAX),
+        }
+    }
+}
 
 /// The identifiers of the request that made a claim.
 #[derive(Clone, Debug)]
@@ -52,10 +78,16 @@ impl TraceContext {
 }
 
 /// Names this process in records after its gateway's port. A host may run several gateways.
-pub(crate) fn name_gateway(listen: SocketAddr) {
-    GATEWAY.get_or_init(|| format!("{}:{}", *HOST, listen.port()));
+pub(crate) fn name_gateway(listen: SocketAddr, node: Option<u64>, region: &str) {
+    let name = format!("{}:{}", *HOST, listen.port());
+    GATEWAY.get_or_init(|| OwnGateway { name, node, region: region.to_owned() });
+}
+
+/// `None` in a process without a gateway.
+pub(crate) fn own_gateway() -> Option<&'static OwnGateway> {
+    GATEWAY.get()
 }
 
 pub(super) fn process_name() -> &'static str {
-    GATEWAY.get().unwrap_or_else(|| &HOST)
+    GATEWAY.get().map_or_else(|| &*HOST, |gateway| &gateway.name)
 }
