@@ -13,6 +13,7 @@ pub(crate) mod open_files;
 mod public_health;
 mod removed;
 pub(crate) mod runtime;
+mod service_checks;
 pub(crate) mod systemd;
 mod watchdog;
 mod webhook;

@@ -21,7 +21,7 @@ pub(crate) mod scan;
 mod search;
 pub(crate) mod shard_sets;
 mod sizing;
-mod traffic;
+pub(crate) mod traffic;
 mod zones;
 
 use std::sync::Arc;

@@ -84,6 +84,7 @@
 //! | [`STORAGE_REPORT`] | `capacity::StorageReport` | between processes |
 //! | [`AWAITS_HOLDER`] | a record's name; a `bool` | to a leader; its response |
 //! | [`TRAFFIC_LEVEL`], [`TRAFFIC_OFFERS`] | `health::traffic` | between processes |
+//! | [`SERVICE_PASSES`], [`SERVICE_PASS`] | `health::services` | between processes |
 //! | [`STATS_REPORT`], [`STATS_REQUEST`], [`STATS_HISTORY`] | `stats` | between processes |
 //! | [`FORM`] | `storage::identity::Formation` | between nodes |
 //! | [`FORM_STATUS`] | `formation::Status` | between nodes |
@@ -252,6 +253,8 @@ pub(crate) const STORAGE_REPORT: u8 = 1;
 pub(crate) const AWAITS_HOLDER: u8 = 1;
 pub(crate) const TRAFFIC_LEVEL: u8 = 1;
 pub(crate) const TRAFFIC_OFFERS: u8 = 1;
+pub(crate) const SERVICE_PASSES: u8 = 1;
+pub(crate) const SERVICE_PASS: u8 = 1;
 pub(crate) const STATS_REPORT: u8 = 1;
 pub(crate) const STATS_REQUEST: u8 = 1;
 pub(crate) const STATS_HISTORY: u8 = 1;

@@ -3,7 +3,7 @@
 //! Each node watches its own replicas and storage (`monitor`, `tracker`) and reports on them
 //! (`report`). A missing report does not affect readiness, so that a node is ready beside peers of
 //! an older release. The safe-to-stop check (`stop_check`) treats it as a failed node. `traffic`
-//! compares this process with the others, for load balancers.
+//! compares this process with the others, for load balancers, and `services` their health checks.
 
 mod ephemeral;
 mod healing;
@@ -12,6 +12,7 @@ mod pauses;
 pub(crate) mod queue;
 mod replication;
 mod report;
+pub(crate) mod services;
 mod stop_check;
 mod tracker;
 pub(crate) mod traffic;
@@ -30,6 +31,7 @@ use self::queue::QueueWatch;
 pub use self::queue::{IndeterminateSummary, QueueGrowth};
 pub use self::replication::NodeReplication;
 pub(crate) use self::report::Report;
+use self::services::Services;
 pub use self::stop_check::QuorumRisk;
 use self::traffic::Traffic;
 use crate::clock;
@@ -51,6 +53,7 @@ pub(crate) struct Health {
     pub(crate) monitor: Monitor,
     pub(crate) queue: QueueWatch,
     pub(crate) traffic: Traffic,
+    pub(crate) services: Services,
     reports: watch::Sender<Arc<BTreeMap<NodeId, Report>>>,
 }
 
@@ -62,6 +65,7 @@ impl Health {
             monitor,
             queue,
             traffic: Traffic::default(),
+            services: Services::default(),
             reports: watch::Sender::default(),
         }
     }

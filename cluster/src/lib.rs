@@ -73,9 +73,11 @@ pub mod internal {
     pub use crate::client::queue_use::{QueueUse, queue_reader};
     pub use crate::client::reports::received_reports;
     pub use crate::client::scan::ScanPage;
+    pub use crate::client::traffic::{compare_services, has_lost_services};
     pub use crate::client::{ClaimOptions, RecordClient};
     pub use crate::flow::Claimant;
     pub use crate::health::EphemeralStorage;
+    pub use crate::health::services::ServiceChecks;
     pub use crate::meta::databases::Acceptance;
     pub use crate::node::prepare::prepare_directory;
     pub use crate::packing::{is_compared, pack, submit_unless_repeated, unpack};

@@ -405,6 +405,7 @@ impl NodeService {
         match opcode {
             Opcode::Health => client.health().serve(from.version, &body, reply),
             Opcode::Traffic => client.health().traffic.serve(from.node, &body, reply),
+            Opcode::Services => client.health().services.serve(from.node, &body, reply),
             Opcode::ClusterTime => router.serve_time(reply),
             Opcode::AcceptClockStep => router.serve_accept_clock_step(reply),
             Opcode::Submit => router.serve_submit(shard, &body, reply),

@@ -76,6 +76,14 @@ groups:
           summary: 'New keys are refused because {{ or $labels.service "the API" }} keeps failing'
           runbook_url: docs/operations/runbook.md#oncegatekeysrefused
 
+      - alert: OncegateUpstreamLost
+        expr: max by (namespace, job, instance, service) (oncegate_gateway_upstream_available{role="ordinary"}) == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} has lost {{ or $labels.service "the API" }}'
+          runbook_url: docs/operations/runbook.md#oncegateupstreamlost
+
       - alert: OncegateJournalMissing
         expr: sum by (namespace, job, operation) (increase(oncegate_journal_responses_total{marker="missing"}[15m])) > 0
         labels: { severity: critical }

@@ -713,6 +713,24 @@ tests:
 
   - interval: 15s
     input_series:
+      - series: oncegate_gateway_upstream_available{job="j", instance="eu", replica="a", role="ordinary"}
+        values: 0x80
+      - series: oncegate_gateway_upstream_available{job="j", instance="eu", replica="b", role="ordinary"}
+        values: 1x40 0x39
+      - series: oncegate_gateway_upstream_available{job="j", instance="eu", replica="c", role="backup"}
+        values: 1x80
+    alert_rule_test:
+      - { alertname: OncegateUpstreamLost, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateUpstreamLost
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, instance: eu }
+            exp_annotations:
+              summary: eu has lost the API
+              runbook_url: docs/operations/runbook.md#oncegateupstreamlost
+
+  - interval: 15s
+    input_series:
       - series: oncegate_gateway_upstream_refused_keys_total{job="j"}
         values: 0x40 5+5x120
     alert_rule_test:

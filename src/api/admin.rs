@@ -46,8 +46,10 @@ mod digest;
 mod erase;
 mod forget;
 mod healing;
+mod holder;
 mod import;
 mod lookup;
+mod lost_upstreams;
 mod members;
 mod network;
 mod next;
@@ -136,6 +138,7 @@ pub(crate) mod responses {
     pub(crate) use super::forget::ForgetResponse;
     pub(crate) use super::healing::HealingView;
     pub(crate) use super::lookup::LookupVerdict;
+    pub(crate) use super::lost_upstreams::LostUpstreamView;
     pub(crate) use super::network::{NetworkView, RoundTripView, TroubledLinkView};
     pub(crate) use super::next::NextView;
     pub(crate) use super::policy::{ApplyPolicyResponse, PolicyResponse, WarningView};

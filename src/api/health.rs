@@ -5,7 +5,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use cluster::Readiness;
-use http::StatusCode;
+use cluster::internal::has_lost_services;
+use http::{StatusCode, Uri};
 use serde_json::json;
 
 use super::{Api, json};
@@ -19,6 +20,9 @@ pub(crate) const PATH: &str = "/healthz";
 pub(crate) const ALIVE: &str = r#"{"status":"alive"}"#;
 
 const UNREADABLE_POLICY: &str = "this process cannot read the active policy; see its log";
+
+const LOST_SERVICES: &str =
+    "no service of this gateway passes its health check, and another gateway has one that does";
 
 /// `GET /healthz`: liveness.
 pub(super) async fn alive() -> Response {
@@ -42,8 +46,18 @@ pub(super) async fn ready(State(api): State<Arc<Api>>) -> Response {
 }
 
 /// `GET /readyz/traffic`: 503 only while another process would serve better.
-pub(super) async fn traffic(State(api): State<Arc<Api>>) -> Response {
-    respond(api.backend.traffic_readiness(policy_fault(&api.backend, &api.policy)))
+pub(super) async fn traffic(State(api): State<Arc<Api>>, uri: Uri) -> Response {
+    match api.backend.traffic_readiness(policy_fault(&api.backend, &api.policy)) {
+        Readiness::Ready if fails_for_upstream(&api.backend, &uri) => not_ready(LOST_SERVICES),
+        readiness => respond(readiness),
+    }
+}
+
+/// Whether `uri` has the parameter `upstream`, and another gateway has what this one has lost.
+pub(crate) fn fails_for_upstream(backend: &Store, uri: &Uri) -> bool {
+    let mut parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+    parameters.any(|(name, _)| name == "upstream")
+        && backend.client().is_some_and(has_lost_services)
 }
 
 /// Why this process cannot serve claims under `policy`, whatever the state of the cluster.

@@ -9,6 +9,7 @@ mod location;
 mod network;
 mod prepare;
 mod quarantine;
+mod regions;
 mod reshard;
 mod resources;
 mod restore;

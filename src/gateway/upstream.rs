@@ -2,7 +2,9 @@
 //! failed request may have been sent.
 
 mod backlog;
+mod backup;
 mod balancer;
+mod checks;
 mod dial;
 mod empty_frames;
 mod failures;

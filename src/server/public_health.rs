@@ -1,15 +1,13 @@
 //! The health endpoints on the gateway's port, for platforms that can check no other.
 
-use std::sync::Arc;
-
 use axum::response::IntoResponse;
+use cluster::Readiness;
 use futures_util::FutureExt;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{Method, StatusCode};
-use tokio::sync::watch;
 
-use crate::api::health::{ALIVE, PATH, policy_fault};
-use crate::config::Policy;
+use super::runtime::LoadedPolicy;
+use crate::api::health::{ALIVE, PATH, fails_for_upstream, policy_fault};
 use crate::net::listener::Routes;
 use crate::service::backend::Store;
 
@@ -17,36 +15,39 @@ use crate::service::backend::Store;
 const PREFIX: &str = "/.well-known/oncegate";
 
 /// Serves the endpoints in front of `gateway`. They give no reason, which could name private hosts.
-pub(super) fn wrap(
-    gateway: Routes,
-    backend: Store,
-    policy: watch::Receiver<Option<Arc<Policy>>>,
-) -> Routes {
-    let readiness = move |for_traffic: bool| {
-        let policy = policy.borrow().clone();
-        let is_ready = policy.is_some_and(|policy| {
-            let readiness = match policy_fault(&backend.under_policy(&policy), &policy) {
-                fault if for_traffic => backend.traffic_readiness(fault),
-                Some(_) => return false,
-                None => backend.readiness(),
-            };
-            matches!(readiness, cluster::Readiness::Ready)
-        });
-        match is_ready {
-            true => (StatusCode::OK, r#"{"status":"ready"}"#),
-            false => (StatusCode::SERVICE_UNAVAILABLE, r#"{"status":"not ready"}"#),
-        }
-    };
+pub(super) fn wrap(gateway: Routes, backend: Store, policy: LoadedPolicy) -> Routes {
     Routes::new(move |request| {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let (status, body) = match request.uri().path().strip_prefix(PREFIX).filter(|_| is_read) {
             Some(PATH) => (StatusCode::OK, ALIVE),
-            Some("/readyz") => readiness(false),
-            Some("/readyz/traffic") => readiness(true),
+            Some("/readyz") => readiness(is_ready(&backend, &policy)),
+            Some("/readyz/traffic") => readiness(
+                takes_traffic(&backend, &policy) && !fails_for_upstream(&backend, request.uri()),
+            ),
             _ => return gateway.call(request),
         };
         let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];
         let body = if request.method() == Method::HEAD { "" } else { body };
         std::future::ready((status, headers, body).into_response()).boxed()
     })
+}
+
+fn is_ready(backend: &Store, policy: &LoadedPolicy) -> bool {
+    let Some(policy) = policy.borrow().clone() else { return false };
+    policy_fault(&backend.under_policy(&policy), &policy).is_none()
+        && backend.readiness() == Readiness::Ready
+}
+
+/// The result of the plain `/readyz/traffic`.
+pub(super) fn takes_traffic(backend: &Store, policy: &LoadedPolicy) -> bool {
+    let Some(policy) = policy.borrow().clone() else { return false };
+    let fault = policy_fault(&backend.under_policy(&policy), &policy);
+    backend.traffic_readiness(fault) == Readiness::Ready
+}
+
+fn readiness(is_ready: bool) -> (StatusCode, &'static str) {
+    match is_ready {
+        true => (StatusCode::OK, r#"{"status":"ready"}"#),
+        false => (StatusCode::SERVICE_UNAVAILABLE, r#"{"status":"not ready"}"#),
+    }
 }

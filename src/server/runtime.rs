@@ -18,7 +18,7 @@ use tokio::sync::{oneshot, watch};
 use super::event_streams::EventStreams;
 use super::memory::MemoryPlan;
 use super::open_files::ConnectionLimits;
-use super::{ServerError, backup, credential_key, public_health, systemd};
+use super::{ServerError, backup, credential_key, public_health, service_checks, systemd};
 use crate::admission::{ExecutionSlots, usage};
 use crate::auth::tenant::Tenants;
 use crate::config::{GatewaySettings, Policy, ProcessOptions};
@@ -47,7 +47,7 @@ const ACCEPT_QUEUE: u32 = 4096;
 type PolicyVersion = watch::Receiver<u64>;
 
 /// The policy that the API serves, once it has one.
-type LoadedPolicy = watch::Receiver<Option<Arc<Policy>>>;
+pub(super) type LoadedPolicy = watch::Receiver<Option<Arc<Policy>>>;
 
 /// A node and its control thread. Its shards run on engine threads, its API on HTTP threads.
 pub(crate) struct HostedNode {
@@ -269,6 +269,7 @@ impl HostedGateway {
             limits.websockets(),
             clock,
         ));
+        let checked = Arc::clone(&upstreams);
         let slots = Arc::new(ExecutionSlots::new(limits.executions(&memory)));
         let published = Arc::clone(&slots);
         usage::publish(move || vec![published.usage()]);
@@ -304,6 +305,12 @@ impl HostedGateway {
             context.options.startup_wait
         };
         let router = public_health::wrap(router, backend.clone(), active.clone());
+        let takes_traffic = {
+            let backend = backend.clone();
+            let active = active.clone();
+            move || public_health::takes_traffic(&backend, &active)
+        };
+        tokio::spawn(service_checks::run(client.clone(), checked, takes_traffic, edge.clone()));
         let (sender, gateway) = watch::channel(None);
         tokio::spawn(gateway::background::run(gateway.clone(), edge.clone()));
         let served = tokio::spawn(async move {

@@ -13,6 +13,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use protocol::Timestamp;
 
 use super::advice::ledger::Ledger;
+use super::details;
 use crate::telemetry::metrics::{api, gateway, process};
 
 // Names in a report. Processes of different releases exchange them, so they must not change.
@@ -35,6 +36,12 @@ pub(crate) const OUTCOME: &str = "outcome:";
 pub(crate) const AUTH: &str = "auth:";
 /// Followed by a service, a space and a replica. The value is 1 if that is healthy.
 pub(crate) const UPSTREAM: &str = "upstream:";
+/// Followed by a role, a service and a replica, with spaces between. 1 if that is available.
+pub(crate) const AVAILABLE: &str = "available:";
+/// Followed by the name that the process's gateway has in records.
+pub(crate) const GATEWAY: &str = "gateway:";
+/// Followed by the region of that gateway.
+pub(crate) const REGION: &str = "region:";
 /// Followed by the process's release.
 pub(crate) const VERSION: &str = "version:";
 // Each is followed by a node's ID, because a process can host several.
@@ -126,6 +133,10 @@ impl Reading {
     fn parse(text: &str) -> Self {
         let mut reading = Self::default();
         let mut process = Values::from([(format!("{VERSION}{}", env!("CARGO_PKG_VERSION")), 1)]);
+        if let Some(gateway) = details::own_gateway() {
+            process.insert(format!("{GATEWAY}{}", gateway.name), 1);
+            process.insert(format!("{REGION}{}", gateway.region), 1);
+        }
         for line in text.lines().filter_map(Line::parse) {
             let operation = || line.label("operation").unwrap_or_default();
             if let Some(name) = disk_name(&line).or_else(|| upstream_name(&line)) {
@@ -190,10 +201,12 @@ fn traffic_name(line: &Line<'_>) -> Option<String> {
 }
 
 fn upstream_name(line: &Line<'_>) -> Option<String> {
-    if line.name != gateway::UPSTREAM_HEALTHY {
-        return None;
-    }
-    Some(format!("{UPSTREAM}{} {}", line.label("service")?, line.label("replica")?))
+    let prefix = match line.name {
+        gateway::UPSTREAM_HEALTHY => UPSTREAM.to_owned(),
+        gateway::UPSTREAM_AVAILABLE => format!("{AVAILABLE}{} ", line.label("role")?),
+        _ => return None,
+    };
+    Some(format!("{prefix}{} {}", line.label("service")?, line.label("replica")?))
 }
 
 fn disk_name(line: &Line<'_>) -> Option<String> {

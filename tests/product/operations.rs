@@ -6,6 +6,7 @@ pub(crate) mod files;
 pub(crate) mod monitoring;
 pub(crate) mod open_files;
 pub(crate) mod readiness;
+mod regional_apis;
 pub(crate) mod signals;
 pub(crate) mod single_node;
 pub(crate) mod startup;

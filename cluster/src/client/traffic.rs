@@ -5,9 +5,21 @@ use std::convert::Infallible;
 use super::Client;
 use crate::control::report::Readiness;
 use crate::control::status::Predecessor;
+use crate::health::services::ServiceChecks;
 use crate::health::traffic::{Level, Offer, POLL_INTERVAL};
 use crate::raft::Fault;
 use crate::types::ShardId;
+
+/// Publishes the health checks of this process's gateway, and compares them with the others'.
+pub async fn compare_services(client: &Client, own: ServiceChecks) {
+    client.health().services.compare(own, client.router()).await;
+}
+
+/// Whether the latest [`compare_services`] found that this gateway has lost all its services, and
+/// that another one has not.
+pub fn has_lost_services(client: &Client) -> bool {
+    client.health().services.is_outdone()
+}
 
 impl Client {
     /// Ready unless another process would serve better. `fault` is the caller's own reason why it

@@ -23,13 +23,13 @@ use crate::{clock, codec};
 
 /// The pause between comparisons, and the timeout of their requests.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a result must persist to take effect. Longer than an election.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// How long a published level is valid. Below [`GRACE`], so a dead process removes no other.
-const LEVEL_TTL: Duration = Duration::from_millis(2500);
+/// How long a published offer is valid. Below [`GRACE`], so a dead process removes no other.
+pub(super) const OFFER_TTL: Duration = Duration::from_millis(2500);
 
 /// How well a process serves. Greater is better.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -121,7 +121,7 @@ impl Traffic {
 
     fn offers(&self, caller: NodeId) -> Offers {
         let (mut state, now) = (self.lock(), clock::now());
-        let is_valid = |at: Instant| now.saturating_duration_since(at) <= LEVEL_TTL;
+        let is_valid = |at: Instant| now.saturating_duration_since(at) <= OFFER_TTL;
         state.gateways.retain(|_, (_, at)| is_valid(*at));
         let others = state.gateways.iter().filter(|(gateway, _)| **gateway != caller);
         Offers {

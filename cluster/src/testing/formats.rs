@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use crate::backup::legacy;
 use crate::capacity::StorageReport;
 use crate::health::queue::QueueReport;
+use crate::health::services::Passes;
 use crate::health::traffic::{Level, Offers};
 pub(crate) use crate::legacy as old;
 use crate::{backup, codec, control, raft, router, storage, transport};
@@ -96,6 +97,8 @@ pub fn formats() -> Vec<Format> {
             "health report with duplicates",
         ),
     );
+    all.push(Format::of::<Passes, { codec::SERVICE_PASSES }>("service passes"));
+    all.push(Format::of::<Option<u32>, { codec::SERVICE_PASS }>("service pass"));
     all.extend(envelopes());
     all
 }

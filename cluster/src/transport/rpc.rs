@@ -127,6 +127,8 @@ opcodes! {
     Health = 110,
     /// Exchanges how well processes serve, for their traffic readiness.
     Traffic = 111,
+    /// Exchanges the results of the gateways' health checks.
+    Services = 112,
     /// Returns how full a node's storage is.
     Storage = 115,
     /// Returns the active feature version and the versions that a node and its gateways support.
@@ -149,6 +151,7 @@ impl Opcode {
             | Self::ClusterTime
             | Self::Health
             | Self::Traffic
+            | Self::Services
             | Self::Storage
             | Self::AwaitsHolder
             | Self::Features
@@ -190,6 +193,7 @@ impl Opcode {
                 | Self::AcceptClockStep
                 | Self::Health
                 | Self::Traffic
+                | Self::Services
                 | Self::Storage
                 | Self::AwaitsHolder
                 | Self::PublishStats

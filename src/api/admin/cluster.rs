@@ -18,6 +18,7 @@ use utoipa::ToSchema;
 use super::backup::BackupView;
 use super::clock::ClockView;
 use super::healing::{HealingView, require_undrained};
+use super::lost_upstreams::LostUpstreamView;
 use super::network::NetworkView;
 use super::resources::ResourceView;
 use super::shard_sets::ShardSetView;
@@ -66,6 +67,9 @@ pub(crate) struct ClusterView<'a> {
     /// A node lists those of every process, and a standalone gateway only its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) resources: Vec<ResourceView>,
+    /// The services that a gateway has lost. A standalone gateway lists only its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lost_upstreams: Vec<LostUpstreamView>,
     // Release 0.1.0 does not report it.
     #[schema(value_type = FeatureVersionView)]
     pub(crate) feature_version: Option<FeatureVersionView>,
@@ -204,6 +208,7 @@ pub(in crate::api) async fn status(
         former_namings,
         quarantine,
         resources: api.backend.client().map(ResourceView::all).unwrap_or_default(),
+        lost_upstreams: api.backend.client().map(LostUpstreamView::all).unwrap_or_default(),
         ..view
     }))
 }
@@ -347,6 +352,7 @@ fn view<'a>(
         former_namings: None,
         quarantine: None,
         resources: Vec::new(),
+        lost_upstreams: Vec::new(),
     }
 }
 

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::approval::{self, PendingApproval};
+use super::holder::Holder;
 use super::next::NextView;
 use super::progress::{ProgressView, progress};
 use super::record_filter::{Bounds, LIST_MAX, ListQuery};
@@ -142,6 +143,14 @@ pub(crate) struct DetailsView<'a> {
     /// The process that received the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) gateway: Option<&'a str>,
+    /// The node whose gateway sent the latest attempt. A standalone gateway has only a region.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) gateway_node: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) gateway_region: Option<String>,
+    /// Set if the outcome is unknown because that gateway is unreachable. It may still deliver one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) gateway_unreachable: bool,
     /// The `Idempotency-Key` that the upstream received.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) upstream_key: Option<String>,
@@ -379,6 +388,7 @@ fn details<'a>(name: &RecordName, now: Timestamp, record: &'a Record) -> Details
         cause: cause.map(Cause::name),
         upstream_status: cause.and_then(Cause::status),
         references,
+        ..DetailsView::default()
     }
 }
 
@@ -422,7 +432,18 @@ fn item<'a>(
     let progress = progress(now, record, next);
     let has_journal = matches!(record, Record::Live(it) if it.journal.is_some());
     let is_collapsed = progress.is_some() || (has_journal && timeline.len() > 1);
-    let shown_next = next.and_then(|next| NextView::of(next, record));
+    let mut shown_next = next.and_then(|next| NextView::of(next, record));
+    let client = api.backend.client();
+    if let Some(holder) = client.and_then(|it| Holder::of(it, &target.name, record, now)) {
+        if let Some(next) =
+            shown_next.as_mut().filter(|it| holder.is_cut_off && it.needs_operator())
+        {
+            next.advice = format!("{} {}", holder.warning(), next.advice);
+        }
+        details.gateway_unreachable = holder.is_cut_off;
+        details.gateway_node = holder.node;
+        details.gateway_region = holder.region;
+    }
     let mut record = view(now, record)?.with_next(next);
     if let Some((generation, last)) = record.generation.as_mut().zip(timeline.last()) {
         generation.attempts = generation.attempts.max(last.attempt);

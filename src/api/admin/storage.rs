@@ -29,7 +29,8 @@ pub(crate) struct StorageView {
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(crate) struct NodeStorageView {
     pub(crate) id: u64,
-    /// `ok`; `short` or `critical` while default quotas bind; or `full`.
+    /// `ok`; `short` or `critical` while default quotas bind; `full`; or `unknown` while the node
+    /// is unreachable. The other fields are then those of its last report.
     pub(crate) state: String,
     /// The used share of its disk or of its memory for keys, whichever is higher, from 0 to 1.
     pub(crate) usage: f64,
@@ -88,15 +89,19 @@ impl StorageView {
             state: state.to_owned(),
             recent_refusals: current.map(|report| report.recent_refusals).sum(),
             keys: cluster_keys(client, &reports),
-            nodes: reports.iter().map(|(id, report)| NodeStorageView::new(*id, report)).collect(),
+            nodes: reports
+                .iter()
+                .map(|(id, report)| NodeStorageView::new(*id, report, is_connected(id)))
+                .collect(),
             tenants,
         }
     }
 }
 
 impl NodeStorageView {
-    fn new(id: NodeId, report: &StorageReport) -> Self {
+    fn new(id: NodeId, report: &StorageReport, is_connected: bool) -> Self {
         let state = match report.pressure {
+            _ if !is_connected => "unknown",
             _ if report.is_full => "full",
             Pressure::Ample => "ok",
             Pressure::Short => "short",

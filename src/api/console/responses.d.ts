@@ -121,6 +121,7 @@ type ClusterView = {
   former_namings?: NamingProgress | null;
   healing?: HealingView | null;
   hold?: string | null;
+  lost_upstreams?: Array<LostUpstreamView>;
   network?: NetworkView;
   node?: number | null;
   nodes: Array<NodeView>;
@@ -146,6 +147,9 @@ type Decision = {
 type DetailsView = {
   cause?: string | null;
   gateway?: string | null;
+  gateway_node?: number | null;
+  gateway_region?: string | null;
+  gateway_unreachable?: boolean;
   key_derived?: boolean;
   method?: string | null;
   path?: string | null;
@@ -221,6 +225,13 @@ type LinkView = {
 type LookupVerdict = {
   error?: string | null;
   result: string;
+};
+
+type LostUpstreamView = {
+  process: string;
+  region?: string | null;
+  service: string;
+  uses_backup: boolean;
 };
 
 type MismatchTerms = RefusalTerms & {
@@ -435,6 +446,7 @@ type RecordView = {
   by_operator?: boolean;
   completed_at?: string;
   expires_in_s?: number | null;
+  final_error?: boolean;
   retain_until?: string | null;
   revisions?: Array<RevisionView>;
 } & {

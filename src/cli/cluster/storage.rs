@@ -26,6 +26,11 @@ pub(super) fn node_trouble(storage: &StorageView, id: u64) -> Option<&'static st
 }
 
 fn node_line(node: &NodeStorageView) -> String {
+    if node.state == "unknown" {
+        let last = node.usage * 100.0;
+        return format!("storage of node {}: unknown; it last reported {last:.0}% used\n", node.id);
+    }
+
     let sign = if node.growth_bytes_per_hour < 0 { '-' } else { '+' };
     format!(
         "storage of node {}: {:.0}% used; disk {} of {}, {sign}{} an hour; key memory {} of {}\n",

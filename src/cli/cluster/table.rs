@@ -17,6 +17,7 @@ pub(super) fn table(status: &ClusterView<'_>) -> String {
     lines.extend(status.nodes.iter().map(|node| node_line(status, node)));
     lines.extend(status.shards.iter().map(shard_line));
     lines.extend(status.nodes.iter().map(fault_notices));
+    lines += &super::regions::lines(status);
     lines += &super::network::lines(status);
     lines += &super::resources::lines(&status.resources);
     lines += &super::reshard::lines(&status.shard_sets);
@@ -200,6 +201,7 @@ mod tests {
             "shard 0 leader - region - on 1 2, moving to 1 3; term 4, applied 2 of 3"
         );
         assert_eq!(words[5].join(" "), "shard 1 leader 2 region us on 2 3");
-        assert_eq!(words[6].join(" "), "clock NOT trusted, - ms off the median");
+        assert_eq!(words[6].join(" "), "REGION UNREACHABLE: no node in ap responds");
+        assert_eq!(words[7].join(" "), "clock NOT trusted, - ms off the median");
     }
 }

@@ -258,8 +258,12 @@ fn print_record(listed: &AdminRecord<'_>, shows_every_state: bool) {
     println!("{time}  {identity}");
     let state = Some(record.state).filter(|state| shows_every_state || *state != "indeterminate");
     let status = completed.and_then(|it| it.revisions.last()).map(|it| it.response.status);
+    let outcome = match completed {
+        Some(completed) if completed.final_error => ("outcome", json!("error")),
+        _ => ("status", json!(status)),
+    };
     let lines = [
-        labelled([("state", json!(state)), ("status", json!(status))]),
+        labelled([("state", json!(state)), outcome]),
         labelled([("next", json!(listed.next.as_ref().map(super::next::headline)))]),
         labelled([("record", json!(named.record))]),
         labelled([
@@ -276,6 +280,8 @@ fn print_record(listed: &AdminRecord<'_>, shows_every_state: bool) {
             ("request-id", json!(details.request_id)),
             ("trace-id", json!(details.trace_id)),
             ("gateway", json!(details.gateway)),
+            ("node", json!(details.gateway_node)),
+            ("region", json!(details.gateway_region)),
             ("log-id", json!(Some(&named.log_id).filter(|it| !it.is_empty()))),
         ]),
         listed.progress.as_ref().filter(|it| it.can_resume).map_or_else(String::new, |it| {

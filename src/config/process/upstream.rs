@@ -33,6 +33,8 @@ pub(crate) struct GatewayOptions {
 pub(crate) struct UpstreamSettings {
     /// One URL per replica. Its path is prepended to request paths.
     pub(crate) urls: Vec<Uri>,
+    /// The replicas that get a request only while none of `urls` can.
+    pub(crate) backups: Vec<Uri>,
     /// Verifies the `https` replicas.
     pub(crate) tls: Option<ClientTls>,
     /// `None` chooses the HTTP version for each request.
@@ -130,9 +132,16 @@ impl UpstreamSettings {
         Self { urls: vec![url.clone()], tls: tls.cloned(), ..Self::default() }
     }
 
+    /// The URL of each replica, with the backups last.
+    pub(crate) fn all_urls(&self) -> impl Iterator<Item = &Uri> {
+        self.urls.iter().chain(&self.backups)
+    }
+
     fn read(section: &Section<'_>, listen: Option<&Address>) -> Self {
-        let urls = urls(section, listen);
-        let secure = urls.iter().find(|url| url.scheme() == Some(&Scheme::HTTPS));
+        let urls = section.require("upstream", replicas(section, "upstream", listen, &[]));
+        let urls = urls.unwrap_or_default();
+        let backups = replicas(section, "upstream_backup", listen, &urls).unwrap_or_default();
+        let secure = urls.iter().chain(&backups).find(|url| url.scheme() == Some(&Scheme::HTTPS));
         let trusted = tls::of_upstream(section, secure.or(urls.first()));
         Self {
             tls: tls::with_client_cert(section, trusted.flatten()),
@@ -142,6 +151,7 @@ impl UpstreamSettings {
             strip_prefix: services::prefix(section, "strip_prefix").to_owned(),
             health_check: section.table("health_check").and_then(|table| health_check(&table)),
             urls,
+            backups,
         }
     }
 }
@@ -155,29 +165,36 @@ pub(crate) fn parse_upstream_url(text: &str) -> Result<Uri, &'static str> {
     text.parse().ok().filter(|_| path.is_empty() || services::is_prefix(path)).ok_or(PATH)
 }
 
-fn urls(section: &Section<'_>, listen: Option<&Address>) -> Vec<Uri> {
-    let Some(texts) = section.require("upstream", section.text_or_texts("upstream")) else {
-        return Vec::new();
-    };
+/// Reads the URLs of `setting`, which must not repeat those of `ordinary`.
+fn replicas(
+    section: &Section<'_>,
+    setting: &'static str,
+    listen: Option<&Address>,
+    ordinary: &[Uri],
+) -> Option<Vec<Uri>> {
+    let texts = section.text_or_texts(setting)?;
     if !(1..=REPLICAS_MAX).contains(&texts.len()) {
-        section.wrong_value("upstream", &format!("must list 1 to {REPLICAS_MAX} URLs"));
+        section.wrong_value(setting, &format!("must list 1 to {REPLICAS_MAX} URLs"));
     }
     let listen = listen.map(|address| address.to_string());
     let mut urls = Vec::new();
     for text in texts {
         let error = |rule, message: &str| {
-            section.findings.error(&text.at, rule, format!("\"upstream\" {message}"));
+            section.findings.error(&text.at, rule, format!("\"{setting}\" {message}"));
         };
         match parse_upstream_url(text.value) {
             Ok(url) if url.authority().map(Authority::as_str) == listen.as_deref() => {
                 error("upstream-is-gateway", "is this gateway itself");
             }
             Ok(url) if urls.contains(&url) => error("duplicate", "lists this URL twice"),
+            Ok(url) if ordinary.contains(&url) => {
+                error("duplicate", "repeats a URL of \"upstream\"")
+            }
             Ok(url) => urls.push(url),
             Err(message) => error("wrong-value", message),
         }
     }
-    urls
+    Some(urls)
 }
 
 fn version(section: &Section<'_>) -> Option<Version> {

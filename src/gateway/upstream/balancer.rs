@@ -10,8 +10,10 @@ use protocol::lease::send_window;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
+use super::backup::Deadlines;
 use super::dial::{ConnectError, race};
 use super::failures::Failures;
+use super::health::Reach;
 use super::health_check;
 use super::pool::{Connection, Pool};
 use super::replica::Replica;
@@ -53,7 +55,7 @@ pub(crate) struct Upstream {
 impl Upstream {
     /// Creates an upstream and starts its health checks, if it has any.
     pub(super) fn start(service: &str, settings: &UpstreamSettings, pool: &Arc<Pool>) -> Self {
-        let replicas = (0..settings.urls.len()).map(|index| {
+        let replicas = (0..settings.all_urls().count()).map(|index| {
             let replica = Arc::new(Replica::new(service, index, settings));
             if let Some(check) = settings.health_check.clone() {
                 tokio::spawn(health_check::run(check, Arc::clone(&replica), Arc::downgrade(pool)));
@@ -119,13 +121,12 @@ impl Upstream {
     }
 
     /// Notes that the replica of the previous attempt cannot run this request, so that all others
-    /// come first. Returns whether every replica has now declined.
+    /// come first. Returns whether every replica of its kind has now declined.
     pub(crate) fn note_declined(&mut self) -> bool {
         self.declined.resize(self.replicas.len(), 0);
-        if let Some(replica) = &self.avoided {
-            self.declined[replica.index] += 1;
-        }
-        !self.declined.contains(&0)
+        let Some(replica) = &self.avoided else { return !self.declined.contains(&0) };
+        self.declined[replica.index] += 1;
+        self.peers_of(replica).all(|peer| self.declined[peer.index] > 0)
     }
 
     /// A single replica with its own pool.
@@ -174,9 +175,12 @@ impl Upstream {
         self.replicas.len() > 1
     }
 
-    /// Unhealthy and ejected replicas come last rather than never, because they may have recovered.
     pub(super) fn ranked(&self) -> Vec<Arc<Replica>> {
-        let mut ranked = self.replicas.to_vec();
+        self.rank(self.replicas.to_vec())
+    }
+
+    /// Unhealthy and ejected replicas come last rather than never, because they may have recovered.
+    pub(super) fn rank(&self, mut ranked: Vec<Arc<Replica>>) -> Vec<Arc<Replica>> {
         ranked.sort_by_cached_key(|replica| {
             let rank @ (fails_checks, ..) = replica.health.rank();
             let avoided = self.avoided.as_ref();
@@ -199,15 +203,32 @@ impl Upstream {
     async fn check_out(&self, fresh: bool) -> Result<Connection, ConnectError> {
         let deadline = Instant::now() + self.pool.timeouts.connect;
         let permit = self.pool.checkout_permit(deadline).await?;
-        let started = Instant::now();
         if self.can_fail_over() {
             self.pool.remove_closed();
         }
-        let ranked = self.ranked();
-        let attempt = |index: usize| self.connect(&ranked[index], fresh, deadline);
+
+        let deadlines = Deadlines { send_by: self.send_by(deadline), connect_by: deadline };
+        let mut connection = if self.has_backups() {
+            Box::pin(self.connect_in_turns(fresh, deadlines)).await?
+        } else {
+            self.connect_to_any(&self.ranked(), fresh, deadlines).await?
+        };
+        connection.checkout = Some(permit);
+        Ok(connection)
+    }
+
+    /// Tries the replicas in their order, until one has a connection ready.
+    pub(super) async fn connect_to_any(
+        &self,
+        ranked: &[Arc<Replica>],
+        fresh: bool,
+        deadlines: Deadlines,
+    ) -> Result<Connection, ConnectError> {
+        let started = Instant::now();
+        let attempt = |index: usize| self.connect(&ranked[index], fresh, deadlines);
         // Another replica gets its chance before a silent one is taken to be busy.
         let delay = FAILOVER_DELAY.min(self.accept_wait / 2);
-        let result = race(ranked.len(), delay, deadline, attempt).await;
+        let result = race(ranked.len(), delay, deadlines.connect_by, attempt).await;
         let was_too_slow = |replica: &&Arc<Replica>| match &result {
             Ok(winner) => !Arc::ptr_eq(replica, &winner.replica),
             Err(error) => matches!(error, ConnectError::Timeout),
@@ -215,10 +236,11 @@ impl Upstream {
         for replica in ranked.iter().take_while(was_too_slow) {
             // No effect if the attempt has already reported its own failure.
             replica.health.failed(started, &ConnectError::Timeout);
+            if result.is_err() {
+                replica.health.note_reach(Reach::Silent);
+            }
         }
-        let mut connection = result?;
-        connection.checkout = Some(permit);
-        Ok(connection)
+        result
     }
 
     /// When a request that must connect by `deadline` stops waiting outside the accept queue.
@@ -230,22 +252,26 @@ impl Upstream {
         &self,
         replica: &Arc<Replica>,
         fresh: bool,
-        deadline: Instant,
+        Deadlines { send_by, connect_by: deadline }: Deadlines,
     ) -> Result<Connection, ConnectError> {
         let request = replica.health.begin();
         let fresh = fresh || (request.reconnect && self.can_fail_over());
         let idle = if fresh { None } else { self.pool.reuse(replica, self.kind).await };
+        let is_new = idle.is_none();
         let result = match idle {
             Some(connection) => Ok(connection),
             // Boxed, so that reusing a connection does not copy the state of a TLS handshake.
             None if self.should_probe(replica) => {
-                Box::pin(self.open_behind_probe(replica, self.send_by(deadline), deadline)).await
+                Box::pin(self.open_behind_probe(replica, send_by, deadline)).await
             }
-            None => {
-                let send_by = self.send_by(deadline);
-                Box::pin(self.pool.open_accepted(replica, self.kind, send_by, deadline)).await
-            }
+            None => Box::pin(self.pool.open_accepted(replica, self.kind, send_by, deadline)).await,
         };
+        match &result {
+            Ok(_) if is_new => replica.health.note_reach(Reach::Connects),
+            Ok(_) | Err(ConnectError::Exhausted) => {}
+            Err(ConnectError::Timeout) => replica.health.note_reach(Reach::Silent),
+            Err(_) => replica.health.note_reach(Reach::Refuses),
+        }
         let mut connection = result.inspect_err(|error| match error {
             ConnectError::Exhausted => {}
             ConnectError::Connect(error) if error.kind() == ErrorKind::ConnectionRefused => {

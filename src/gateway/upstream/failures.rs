@@ -101,7 +101,7 @@ impl Upstream {
     }
 
     fn failed(&self, replica: &Replica, effect: Effect) {
-        let mut others = self.replicas.iter().filter(|other| other.index != replica.index);
+        let mut others = self.peers_of(replica).filter(|other| other.index != replica.index);
         let is_outlier = others.any(|other| other.health.would_serve(self.source, self.protection));
         replica.health.request_failed(self.source, self.protection, is_outlier);
         if self.protection != Protection::Keyed || effect == Effect::Release {

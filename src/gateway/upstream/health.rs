@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::checks::CheckRun;
 use super::source::{Protection, Source};
 use super::streak::{Limits, Streaks};
-use crate::telemetry::metrics::gateway::{UPSTREAM_EJECTIONS, UPSTREAM_HEALTHY};
+use crate::telemetry::metrics::gateway::{
+    BACKUP_ROLE, ORDINARY_ROLE, UPSTREAM_AVAILABLE, UPSTREAM_EJECTIONS, UPSTREAM_HEALTHY,
+};
 
 /// How long a failed replica is avoided at first.
 const BACKOFF: Duration = Duration::from_secs(1);
@@ -40,11 +43,22 @@ const OVERALL_EJECTION: Limits = Limits { route: |source| source.operation, ..RO
 pub(super) struct Health {
     service: String,
     replica: String,
+    is_backup: bool,
     state: Mutex<State>,
+}
+
+/// What the latest attempt to connect has shown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    Connects,
+    Refuses,
+    Silent,
 }
 
 struct State {
     fails_checks: bool,
+    checks: CheckRun,
+    reach: Reach,
     /// When the first of the current run of timed-out health checks began.
     silent_since: Option<Instant>,
     /// Consecutive failures. Concurrent requests that fail count as one.
@@ -72,16 +86,23 @@ impl State {
         !self.fails_checks && self.failures == 0
     }
 
+    /// Unlike [`Self::is_healthy`], this ignores what happened to requests that were sent.
+    fn is_available(&self) -> bool {
+        !self.fails_checks && self.reach == Reach::Connects
+    }
+
     fn streaks(&mut self, protection: Protection) -> &mut Streaks {
         &mut self.streaks[usize::from(protection != Protection::Unprotected)]
     }
 }
 
 impl Health {
-    pub(super) fn new(service: String, replica: String) -> Arc<Self> {
+    pub(super) fn new(service: String, replica: String, is_backup: bool) -> Arc<Self> {
         let now = Instant::now();
         let state = Mutex::new(State {
             fails_checks: false,
+            checks: CheckRun::default(),
+            reach: Reach::Connects,
             silent_since: None,
             failures: 0,
             failed_at: now,
@@ -92,8 +113,9 @@ impl Health {
             used_at: now,
             streaks: [(); 2].map(|()| Streaks::new(&ROUTE_EJECTION, &OVERALL_EJECTION)),
         });
-        let health = Arc::new(Self { service, replica, state });
+        let health = Arc::new(Self { service, replica, is_backup, state });
         health.publish(true);
+        health.publish_availability(true);
         metrics::counter!(UPSTREAM_EJECTIONS, &health.labels()).increment(0);
         health
     }
@@ -106,6 +128,24 @@ impl Health {
 
     pub(super) fn is_healthy(&self) -> bool {
         self.state().is_healthy()
+    }
+
+    /// Whether a request should try the other kind of replica first. One that only refuses
+    /// connections is not down in this sense, because trying it costs nothing.
+    pub(super) fn is_down(&self) -> bool {
+        let state = self.state();
+        state.fails_checks || (state.reach == Reach::Silent && Instant::now() < state.avoid_until)
+    }
+
+    /// The age of its latest health check, if it has passed them all for some time.
+    pub(super) fn steady_pass(&self) -> Option<Duration> {
+        self.state().checks.steady_pass()
+    }
+
+    /// For how long its health checks have failed, once that is their verdict.
+    pub(super) fn outage(&self) -> Option<Duration> {
+        let state = self.state();
+        state.checks.outage().filter(|_| state.fails_checks)
     }
 
     /// Whether the replica has responded lately, and has not failed since.
@@ -187,6 +227,23 @@ impl Health {
         self.update(reason, |state| state.fails_checks = !passed);
     }
 
+    /// Records the result of one health check, which has used a new connection.
+    pub(super) fn note_check(&self, started: Instant, has_passed: bool) {
+        self.update(&"health check passed", |state| {
+            state.checks.add(started, has_passed);
+            // No request may come to show this, if the traffic has moved elsewhere.
+            if has_passed && state.reach != Reach::Connects && started > state.failed_at {
+                state.reach = Reach::Connects;
+                state.failures = 0;
+                state.avoid_until = started;
+            }
+        });
+    }
+
+    pub(super) fn note_reach(&self, reach: Reach) {
+        self.update(&"connection attempt", |state| state.reach = reach);
+    }
+
     /// Records when the latest health check began, if it timed out.
     pub(super) fn note_silence(&self, since: Option<Instant>) {
         let mut state = self.state();
@@ -206,7 +263,12 @@ impl Health {
     fn update(&self, reason: &dyn Display, change: impl FnOnce(&mut State)) {
         let mut state = self.state();
         let was_healthy = state.is_healthy();
+        let was_available = state.is_available();
         change(&mut state);
+        if state.is_available() != was_available {
+            self.publish_availability(!was_available);
+        }
+
         let Self { service, replica, .. } = self;
         match (was_healthy, state.is_healthy()) {
             (true, false) => tracing::warn!(service, replica, %reason, "upstream is unhealthy"),
@@ -218,6 +280,13 @@ impl Health {
 
     fn publish(&self, healthy: bool) {
         metrics::gauge!(UPSTREAM_HEALTHY, &self.labels()).set(u8::from(healthy));
+    }
+
+    fn publish_availability(&self, is_available: bool) {
+        let role = if self.is_backup { BACKUP_ROLE } else { ORDINARY_ROLE };
+        let [service, replica] = self.labels();
+        let labels = [service, replica, ("role", role.to_owned())];
+        metrics::gauge!(UPSTREAM_AVAILABLE, &labels).set(u8::from(is_available));
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -255,7 +324,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn backoff_grows_until_a_trial_request_succeeds() {
-        let health = Health::new(String::new(), String::new());
+        let health = Health::new(String::new(), String::new(), false);
         let is_avoided = || health.rank().1;
         let tick = Duration::from_millis(1);
         for seconds in [1, 2, 4, 8, 16, 16] {

@@ -32,7 +32,9 @@ pub(super) async fn run(check: HealthCheck, replica: Arc<Replica>, pool: Weak<Po
         let result = timeout_at(deadline, probe(&check, &replica, &pool, deadline)).await;
         drop(pool);
         replica.health.note_silence((Instant::now() >= deadline).then_some(started));
-        match result.unwrap_or_else(|_| Err("timed out".into())) {
+        let result = result.unwrap_or_else(|_| Err("timed out".into()));
+        replica.health.note_check(started, result.is_ok());
+        match result {
             Ok(()) => {
                 failures = 0;
                 replica.health.checked(true, &"health check passed");

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster::internal::ServiceChecks;
+
 use super::Upstream;
 use super::pool::Pool;
 use crate::config::process::upstream::{GatewayOptions, UpstreamSettings};
@@ -15,6 +17,7 @@ pub(crate) struct Upstreams {
     /// Serves all services if `by_service` is empty, as in `oncegate dev`. Otherwise it has no
     /// replicas: a service without an address can replay, but cannot execute.
     fallback: Upstream,
+    has_health_checks: bool,
 }
 
 impl Upstreams {
@@ -35,7 +38,29 @@ impl Upstreams {
         let upstreams = options.upstreams.iter();
         let upstreams =
             upstreams.map(|(name, it)| (name.clone(), Upstream::start(name, it, &pool)));
-        Self { by_service: upstreams.collect(), fallback: Upstream::start("", &fallback, &pool) }
+        Self {
+            by_service: upstreams.collect(),
+            fallback: Upstream::start("", &fallback, &pool),
+            has_health_checks: options.upstreams.values().any(|it| it.health_check.is_some()),
+        }
+    }
+
+    pub(crate) fn has_health_checks(&self) -> bool {
+        self.has_health_checks
+    }
+
+    /// The results of the health checks. A service without one neither passes nor has an outage.
+    pub(crate) fn checks(&self) -> ServiceChecks {
+        let mut checks = ServiceChecks::default();
+        for (name, upstream) in &self.by_service {
+            let passes = upstream.replicas.iter().filter_map(|it| it.health.steady_pass());
+            checks.passed.insert(name.clone(), passes.min());
+        }
+
+        // `None` is less than any duration, so one replica that works is enough.
+        let replicas = self.by_service.values().flat_map(|upstream| upstream.replicas.iter());
+        checks.outage = replicas.map(|replica| replica.health.outage()).min().flatten();
+        checks
     }
 
     pub(crate) fn get(&self, service: Option<&str>) -> &Upstream {

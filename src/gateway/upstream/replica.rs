@@ -34,6 +34,7 @@ const ALPN_HTTP2: &[u8] = b"h2";
 pub(super) struct Replica {
     /// Its position among the replicas of its service.
     pub(super) index: usize,
+    pub(super) is_backup: bool,
     pub(super) host: Arc<Host>,
     /// The connector, and the name to verify the certificate against.
     tls: Option<(TlsConnector, ServerName<'static>)>,
@@ -46,7 +47,8 @@ pub(super) struct Replica {
 
 impl Replica {
     pub(super) fn new(service: &str, index: usize, settings: &UpstreamSettings) -> Self {
-        let url = &settings.urls[index];
+        let url = settings.all_urls().nth(index).expect("the index is that of a URL");
+        let is_backup = index >= settings.urls.len();
         let tls =
             settings.tls.as_ref().filter(|_| url.scheme() != Some(&Scheme::HTTP)).map(|tls| {
                 let name = server_name(url).expect("the configuration validates the server name");
@@ -55,10 +57,11 @@ impl Replica {
         let port = url.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
         Self {
             index,
+            is_backup,
             host: Host::new(url.host().unwrap_or_default(), port),
             tls,
             rewrite: Rewrite::new(url, settings),
-            health: Health::new(service.to_owned(), url.to_string()),
+            health: Health::new(service.to_owned(), url.to_string(), is_backup),
             versions: Versions::new(settings.version),
             backlog: Backlog::default(),
             probes: ProbePacing::default(),

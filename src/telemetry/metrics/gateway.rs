@@ -45,6 +45,11 @@ pub const ANSWERED_HERE: &str = "oncegate_gateway_answered_here_total";
 /// 1 if an upstream `replica` of a `service` is healthy, otherwise 0.
 pub(crate) const UPSTREAM_HEALTHY: &str = "oncegate_gateway_upstream_healthy";
 
+/// 1 if a `replica` of a `service` passes its checks and accepts connections, by its `role`.
+pub(crate) const UPSTREAM_AVAILABLE: &str = "oncegate_gateway_upstream_available";
+pub(crate) const ORDINARY_ROLE: &str = "ordinary";
+pub(crate) const BACKUP_ROLE: &str = "backup";
+
 /// Ejections of a `replica` of a `service` whose requests kept failing.
 pub(crate) const UPSTREAM_EJECTIONS: &str = "oncegate_gateway_upstream_ejections_total";
 

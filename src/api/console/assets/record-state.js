@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { withQuery } from "./format.js";
 
 /** @type {Record<string, {tone: string, outcome: string, effect: string} | undefined>} */
-export const STATES = {
+const STATES = {
   claimed: { tone: "accent", outcome: "In progress", effect: "The request is in flight." },
   claimable: {
     tone: "accent",
@@ -32,6 +32,15 @@ export const STATES = {
     effect: "The key will be free in a few seconds.",
   },
 };
+
+const FINAL_ERROR = {
+  tone: "bad",
+  outcome: "Failed with an error",
+  effect: "The work failed for good. Later runs raise that error again, and do not execute.",
+};
+
+export const stateOf = (/** @type {AdminRecord} */ record) =>
+  record.final_error ? FINAL_ERROR : STATES[record.state];
 
 /** @type {Record<string, {summary: string, meaning: string} | undefined>} */
 export const LOOKUPS = {

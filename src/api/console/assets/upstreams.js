@@ -18,6 +18,15 @@ export function authEndpointNotice({ auth_endpoint: { failed = 0 } = {} }) {
   );
 }
 
+/** @param {LostUpstreamView} lost */
+export function lostUpstreamNotice({ process, region, service, uses_backup: usesBackup }) {
+  const gateway = region ? `${process} in ${region}` : process;
+  const title = h("strong", {}, `${service ? `Service ${service}` : "The API"} is lost. `);
+  return usesBackup
+    ? notice("warn", title, `Requests through ${gateway} go to its backup replicas.`)
+    : notice("bad", title, `No replica works for ${gateway}.`);
+}
+
 /** @param {UpstreamStats} upstream */
 function replicaRow({ service, replica, healthy, unhealthy }) {
   const [tone, label] = healthy ? ["warn", "Degraded"] : ["bad", "Unhealthy"];

@@ -17,6 +17,7 @@ import {
 import { h } from "../dom.js";
 import { bytes, integer, plural, utc } from "../format.js";
 import { leaderReason, linkHealth, linkTable, networkNotices, roundTripTable } from "../network.js";
+import { lostUpstreamNotice } from "../upstreams.js";
 
 /** Replicas are not polled at the same instant, so a smaller lag is normal under load. */
 const LAG_WARNING = 100;
@@ -76,6 +77,8 @@ export function clusterNotices(cluster) {
         deadline && ` At ${deadline}, the backup becomes too old to decide some new keys.`,
         ended > 0 && ` It has ended for ${plural(ended, "scope")}.`,
       ),
+    unreachableNotices(cluster),
+    cluster.lost_upstreams?.map(lostUpstreamNotice),
     backupNotice(cluster),
     cluster.nodes.filter((node) => node.ephemeral_storage).map(storageNotice),
     cluster.nodes.flatMap(duplicateNotices),
@@ -99,6 +102,26 @@ export function clusterNotices(cluster) {
         `Feature version ${version.supported} is waiting for ${version.waiting_for.join(", ")}.`,
       ),
   ];
+}
+
+/**
+ * Names each region whose nodes are all unreachable, and any other unreachable node.
+ * @param {Cluster} cluster
+ */
+function unreachableNotices(cluster) {
+  /** @param {NodeView} node */
+  const isLost = (node) => !node.connected && !linkHealth(cluster, node);
+  const regions = [...Map.groupBy(cluster.nodes, (node) => node.region)];
+
+  return regions.map(([region, nodes]) => {
+    if (nodes.every(isLost)) {
+      const title = h("strong", {}, `Region ${region} is unreachable. `);
+      return notice("bad", title, `No response from ${plural(nodes.length, "node")} there.`);
+    }
+    // A dead node has a notice of its own.
+    const lost = nodes.filter((node) => isLost(node) && !cluster.healing?.dead.includes(node.id));
+    return lost.map(({ id }) => notice("warn", `Node ${id} in ${region} is unreachable.`));
+  });
 }
 
 /** @param {NodeView} node */

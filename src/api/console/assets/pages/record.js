@@ -21,7 +21,7 @@ import { actionButtons, approvalRequests } from "../dialogs.js";
 import { h, withValues } from "../dom.js";
 import { cause, message, utc, withQuery } from "../format.js";
 import { nextNotice } from "../next.js";
-import { LOOKUPS, STATES, mayBePending, recordLink } from "../record-state.js";
+import { LOOKUPS, mayBePending, recordLink, stateOf } from "../record-state.js";
 import { describeFinding } from "../repairs.js";
 import { diagnosis, stepsCard } from "../steps.js";
 import { httpText } from "../template.js";
@@ -139,7 +139,7 @@ function search(params, operations) {
 
 /** @type {(context: PageContext, record: AdminRecord, audit: Element) => Child} */
 function details(context, record, audit) {
-  const { tone, effect } = STATES[record.state] ?? { tone: "neutral", effect: "" };
+  const { tone, effect } = stateOf(record) ?? { tone: "neutral", effect: "" };
   const responses = record.revisions
     ?.toReversed()
     .map(({ revision, at, response }) =>
@@ -257,8 +257,15 @@ function request(record) {
     "Request ID": copyable(record.request_id),
     "Trace ID": copyable(record.trace_id),
     Gateway: record.gateway,
+    "Sent from": sender(record),
     Journal: copyable(record.journal),
   });
+}
+
+/** @param {AdminRecord} record */
+function sender({ gateway_node: node, gateway_region: region, gateway_unreachable: isCutOff }) {
+  const place = [node != null && `Node ${node}`, region].filter(Boolean).join(" in ");
+  return place && (isCutOff ? `${place}, which is unreachable` : place);
 }
 
 /** @param {AttemptView} it */
@@ -307,7 +314,10 @@ function history(record) {
     add(at, forced ? "bad" : "neutral", `${action} by ${by}${forced ? " (forced)" : ""}`, reason);
   }
   for (const { at, revision, response } of record.revisions ?? []) {
-    add(at, "good", revision ? "Response revised" : "Response stored", `Status ${response.status}`);
+    const isError = record.final_error && revision === record.revisions?.at(-1)?.revision;
+    const title = revision ? "Response revised" : "Response stored";
+    if (isError) add(at, "bad", "Error stored", "The work failed for good");
+    else add(at, "good", title, `Status ${response.status}`);
   }
   const pending = record.pending_approval;
   if (pending) add(pending.at, "accent", `Approval requested by ${pending.by}`, pending.reason);

@@ -27,6 +27,7 @@ const STATES = {
   short: ["warn", "Short"],
   critical: ["bad", "Critical"],
   full: ["bad", "Full"],
+  unknown: ["neutral", "Unknown"],
   money_only: ["bad", "Payments only"],
   refused: ["bad", "Refused"],
 };

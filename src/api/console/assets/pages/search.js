@@ -19,7 +19,7 @@ import {
 } from "../components.js";
 import { h, withValues } from "../dom.js";
 import { cause, message, plural, utc, withQuery } from "../format.js";
-import { STATES, lookupSummary, recordLink } from "../record-state.js";
+import { lookupSummary, recordLink, stateOf } from "../record-state.js";
 
 export const SEARCH_PATH = "#/search";
 export const SUMMARY_COLUMNS = ["State", "Outcome", "When", "Tenant", "Operation"];
@@ -215,7 +215,7 @@ export function summaryCells(record) {
     (record.state === "released" ? record.history.at(-1)?.at : record.indeterminate_since) ??
     record.granted_at;
   return [
-    badge(STATES[record.state]?.tone ?? "neutral", record.state),
+    badge(stateOf(record)?.tone ?? "neutral", record.state),
     outcome(record),
     at && [ago(at), h("small.muted", {}, utc(at, "s"))],
     record.tenant,
@@ -247,7 +247,7 @@ function matchOf(record, text) {
 
 /** @type {(record: AdminRecord) => Child} */
 function outcome(record) {
-  const status = record.revisions?.at(-1)?.response.status;
+  const status = record.final_error ? null : record.revisions?.at(-1)?.response.status;
   const isResolved = record.state !== "indeterminate";
   const decision = record.history.findLast((it) => it.generation === record.generation);
   const by = (record.state === "released" ? record.history.at(-1) : decision)?.by;
@@ -255,7 +255,7 @@ function outcome(record) {
   return [
     status
       ? h(`strong.toned.${status < 400 ? "good" : "bad"}`, {}, `Responded ${status}`)
-      : STATES[record.state]?.outcome,
+      : stateOf(record)?.outcome,
     h("small.muted", { title: detail }, detail),
   ];
 }

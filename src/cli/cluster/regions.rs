@@ -1,0 +1,39 @@
+//! The lines of `oncegate cluster status` about a region that has lost its nodes or its API.
+
+use std::collections::BTreeSet;
+
+use super::network::node_trouble;
+use crate::api::responses::{ClusterView, LostUpstreamView, NodeView};
+use crate::telemetry::text::printable;
+
+pub(super) fn lines(status: &ClusterView<'_>) -> String {
+    let regions = lost_regions(status).into_iter();
+    let regions = regions.map(|region| format!("REGION UNREACHABLE: no node in {region} responds"));
+    let upstreams = status.lost_upstreams.iter().map(upstream_line);
+    regions.chain(upstreams).map(|line| printable(&line).into_owned() + "\n").collect()
+}
+
+fn lost_regions<'a>(status: &ClusterView<'a>) -> BTreeSet<&'a str> {
+    // Only a node that some other node reaches has a troubled link.
+    let is_reached =
+        |node: &NodeView<'_>| node.connected || node_trouble(&status.network, node.id).is_some();
+    let has_reached_node =
+        |region: &str| status.nodes.iter().any(|node| node.region == region && is_reached(node));
+
+    status.nodes.iter().map(|node| node.region).filter(|region| !has_reached_node(region)).collect()
+}
+
+fn upstream_line(lost: &LostUpstreamView) -> String {
+    let region = lost.region.as_ref().map(|region| format!(" in region {region}"));
+    let gateway = format!("{}{}", lost.process, region.unwrap_or_default());
+    let service = match lost.service.as_str() {
+        "" => "the API".to_owned(),
+        name => format!("service {name}"),
+    };
+
+    if lost.uses_backup {
+        format!("BACKUP IN USE: {gateway} has lost {service}, and uses upstream_backup")
+    } else {
+        format!("API UNREACHABLE: {gateway} has no working replica of {service}")
+    }
+}
