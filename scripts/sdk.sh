@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds each client package, installs it outside the checkout, lints and type-checks it, and runs
-# sdk/tests against real servers. Needs Python 3.11, Node.js 20, OpenSSL, Redis, PostgreSQL,
+# sdk/tests against real servers. Needs Python 3.11, Node.js 20, OpenSSL, Redis, NATS, PostgreSQL,
 # MariaDB, MySQL, Chromium and a built server; also Go 1.26, Java 17, Maven and Checkstyle.
 #
 # usage: scripts/sdk.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
