@@ -8,12 +8,12 @@ const STATES = {
   claimed: { tone: "accent", outcome: "In progress", effect: "The request is in flight." },
   claimable: {
     tone: "accent",
-    outcome: "May have executed",
-    effect: "The lease has ended. The next retry takes over.",
+    outcome: "Claimable",
+    effect: "The request may have executed. The next retry takes over.",
   },
   indeterminate: {
     tone: "warn",
-    outcome: "May have executed",
+    outcome: "Indeterminate",
     effect: "Retries are blocked. Check upstream whether the request executed.",
   },
   completed: {
