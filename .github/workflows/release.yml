@@ -18,13 +18,20 @@ jobs:
   pypi:
     needs: build
     runs-on: ubuntu-latest
-    environment: release
+    strategy:
+      fail-fast: false
+      matrix:
+        # PyPI allows one pending publisher for a workflow and an environment.
+        include:
+          - { environment: release, build: pipx run build --outdir dist sdk/python }
+          - { environment: release-server, build: mkdir dist && cp release/*.whl dist }
+    environment: ${{ matrix.environment }}
     permissions: { contents: read, id-token: write }
     steps:
       - uses: actions/checkout@v5
       - uses: actions/download-artifact@v5
         with: { name: release, path: release }
-      - run: pipx run build --outdir dist sdk/python && cp release/*.whl dist
+      - run: ${{ matrix.build }}
       - uses: pypa/gh-action-pypi-publish@release/v1
         with: { skip-existing: true }
 
