@@ -23,6 +23,21 @@ CROWDS = {
     "workers": "They come through the claims API",
 }
 
+# What each row requires in cases/flow/rows.py, apart from the targets that all rows share.
+FLOW_TARGETS = {
+    **dict.fromkeys(("light-loss", "loss", "loss-small"), "All served; a p99 under 1.5 s"),
+    **dict.fromkeys(("light-loss-cubic", "loss-cubic"), "Some served; no leader falls"),
+    **dict.fromkeys(("full", "full-5x"), "Goodput of 80%; no leader falls"),
+    **dict.fromkeys(("mtu", "one-way"), "From 15 s on, all served and a p99 under 1.5 s"),
+    "large": "All served; each response crosses a link once",
+    "lossy-link": "All served within 2 s",
+    "mtu-restart": "The node becomes ready",
+    "disk": "All served",
+    "disk-kill": "From 15 s on, all served",
+    "idle": "All served, within 15% of the limit",
+    "log": "All served; a p99 under 1.5 s; dropped lines are counted",
+}
+
 
 def columns(name: str, *titles: str) -> Callable[[], list[Row]]:
     """Some columns of the case's table that has them all."""
@@ -70,7 +85,12 @@ def crowds() -> list[Row]:
 
 
 def flow() -> list[Row]:
-    return sorted(saved.rows("flow"), key=lambda row: row["Fault"])
+    rows = []
+    for name, run in saved.runs("flow").items():
+        for row in run["rows"]:
+            verdict = row["Target"].split(":")[0]
+            rows.append({**row, "Target": FLOW_TARGETS[name], "Result": verdict})
+    return sorted(rows, key=lambda row: row["Fault"])
 
 
 def deployments() -> list[Row]:

@@ -4,6 +4,7 @@ import re
 from pathlib import Path
 
 import case_tables
+import headlines
 import markdown
 import saved
 import suite_tables
@@ -18,6 +19,8 @@ TABLES = {**suite_tables.TABLES, **case_tables.TABLES, **summaries.TABLES}
 
 
 def render(name: str) -> str:
+    if name == "headlines":
+        return headlines.sentences()
     if name not in TABLES:
         raise ValueError(f"there is no table {name}")
 
@@ -39,6 +42,7 @@ def filled(page: str) -> str:
 
 
 def outdated() -> dict[Path, str]:
-    """The new text of each page that differs from the saved results."""
+    """The new text of each page or plot that differs from the saved results."""
     texts = {page: filled(page.read_text()) for page in map(saved.ROOT.joinpath, PAGES)}
+    texts[saved.ROOT / headlines.PLOT] = headlines.plot()
     return {page: text for page, text in texts.items() if text != page.read_text()}
