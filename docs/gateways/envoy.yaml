@@ -22,30 +22,30 @@ static_resources:
                 stream_idle_timeout: 3600s
                 request_headers_timeout: 10s
                 upgrade_configs: [{ upgrade_type: websocket }]
-                http_filters:
-                  # Put your rules here, before the router. A rule on one route would not apply to the others.
-                  # Map callers to tenants. In production, use jwt_authn or ext_authz.
-                  - name: envoy.filters.http.lua
+                # Only a trusted proxy may set these. They are removed before any filter runs.
+                early_header_mutation_extensions:
+                  - name: envoy.http.early_header_mutation.header_mutation
                     typed_config:
-                      "@type": type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
-                      default_source_code:
-                        inline_string: |
-                          local tenants = { ["Bearer key-of-a"] = "a", ["Bearer key-of-b"] = "b" }
-                          function envoy_on_request(request)
-                            local tenant = tenants[request:headers():get("authorization") or ""]
-                            if not tenant then
-                              return request:respond({ [":status"] = "401" }, "")
-                            end
-                            request:headers():replace("x-tenant", tenant)
-                          end
+                      "@type": type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
+                      mutations: [remove: x-tenant, remove: x-gateway-secret, remove: x-user]
+                http_filters:
+                  # A global load balancer probes the region here. Envoy answers from its own health checks.
+                  - name: envoy.filters.http.health_check
+                    typed_config:
+                      "@type": type.googleapis.com/envoy.extensions.filters.http.health_check.v3.HealthCheck
+                      pass_through_mode: false
+                      cluster_min_healthy_percentages: { region: { value: 1 } }
+                      headers:
+                        - { name: ":method", string_match: { safe_regex: { regex: GET|HEAD } } }
+                        - name: ":path"
+                          string_match: { safe_regex: { regex: '/\.well-known/oncegate/readyz/traffic(\?.*)?' } }
+                  # Put your rules here, before the router. A rule on one route would not apply to the others.
                   - name: envoy.filters.http.router
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
                 route_config:
                   request_headers_to_remove: [forwarded, x-forwarded-host]
                   request_headers_to_add:
-                    - header: { key: x-gateway-secret, value: hello }
-                      append_action: OVERWRITE_IF_EXISTS_OR_ADD
                     - header: { key: x-forwarded-for, value: "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" }
                       append_action: OVERWRITE_IF_EXISTS_OR_ADD
                   virtual_hosts:
@@ -55,7 +55,7 @@ static_resources:
                         # Resent if a gateway is lost. List only routes that oncegate protects.
                         - name: protected
                           match:
-                            safe_regex: { regex: /orders }
+                            safe_regex: { regex: /payments }
                             headers:
                               - { name: idempotency-key, present_match: true }
                               - { name: ":method", string_match: { exact: POST } }
@@ -126,6 +126,8 @@ static_resources:
         typed_config:  # TLS
           "@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext  # TLS
           common_tls_context: { validation_context: { trusted_ca: { filename: /etc/ssl/oncegate-ca.pem } } }  # TLS
+      # By default, the result of a health check can wait for another second.
+      common_lb_config: &at_once { update_merge_window: 0s }
       # By default, only three requests may be retried at a time.
       circuit_breakers: &retries
         thresholds: [{ max_retries: 1024 }]
@@ -137,8 +139,8 @@ static_resources:
             max_response_headers_kb: 80
             max_headers_count: 1100
           explicit_http_config: { http_protocol_options: {} }
-      health_checks:
-        - http_health_check: { path: /readyz/traffic }
+      health_checks: &ready
+        - http_health_check: { path: "/readyz/traffic?upstream" }
           interval: 0.5s
           no_traffic_interval: 0.5s
           timeout: 2s
@@ -149,7 +151,8 @@ static_resources:
         # Prefer this region; fail over when no local gateway is ready. Health checks use the API port.
         policy: { overprovisioning_factor: 10000 }
         endpoints:
-          - priority: 0
+          - &here
+            priority: 0
             lb_endpoints:
               - endpoint:
                   address: { socket_address: { address: 10.0.1.11, port_value: 8080 } }
@@ -162,6 +165,13 @@ static_resources:
               - endpoint:
                   address: { socket_address: { address: 10.0.2.11, port_value: 8080 } }
                   health_check_config: { port_value: 7201 }
+    # This region's gateways, for the probe. A backup would answer for another region.
+    - name: region
+      connect_timeout: 1s
+      transport_socket: *tls  # TLS
+      common_lb_config: *at_once
+      health_checks: *ready
+      load_assignment: { cluster_name: region, endpoints: [*here] }
     # While no gateway is ready, those that are alive still serve reads.
     - name: ready_or_alive
       lb_policy: CLUSTER_PROVIDED

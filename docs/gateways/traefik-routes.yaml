@@ -2,25 +2,23 @@
 
 http:
   routers:
-    # Put your rules in the middlewares of these routers, which every request passes.
-    # A rule on one of their children would not apply to the others.
-    # Map callers to tenants. In production, use one router with a forwardAuth middleware.
-    tenant-a:
-      rule: Header(`Authorization`, `Bearer key-of-a`)
-      middlewares: [tenant-a, trusted]
-    tenant-b:
-      rule: Header(`Authorization`, `Bearer key-of-b`)
-      middlewares: [tenant-b, trusted]
-    unknown:
+    # A global load balancer probes the region here. A backup would answer for another region.
+    probe:
+      rule: (Method(`GET`) || Method(`HEAD`)) && Path(`/.well-known/oncegate/readyz/traffic`)
+      priority: 1000000
+      middlewares: [probe]
+      service: here
+
+    # Put your rules in the middlewares of this router, which every other request passes.
+    # A rule on one of its children would not apply to the others.
+    api:
       rule: PathPrefix(`/`)
-      priority: 1
-      middlewares: [reject]
-      service: noop@internal
+      middlewares: [untrusted]
 
     # Resent if a gateway is lost. List only routes that oncegate protects.
     protected:
-      parentRefs: [tenant-a, tenant-b]
-      rule: Method(`POST`) && Path(`/orders`) && HeaderRegexp(`Idempotency-Key`, `.`)
+      parentRefs: &parents [api]
+      rule: Method(`POST`) && Path(`/payments`) && HeaderRegexp(`Idempotency-Key`, `.`)
       priority: 4
       middlewares: [resend]
       service: keyed
@@ -28,7 +26,7 @@ http:
     # The rest go to another gateway only if no connection was established.
     # Traefik would resend a request that has a key and no body if a reused connection closed.
     bodyless:
-      parentRefs: [tenant-a, tenant-b]
+      parentRefs: *parents
       rule: >-
         (HeaderRegexp(`Idempotency-Key`, `.*`) || HeaderRegexp(`X-Idempotency-Key`, `.*`))
         && !HeaderRegexp(`Content-Length`, `^[1-9]`)
@@ -36,28 +34,26 @@ http:
       middlewares: [reconnect]
       service: no-reuse
     keyed:
-      parentRefs: [tenant-a, tenant-b]
+      parentRefs: *parents
       rule: (Method(`POST`) || Method(`PATCH`)) && HeaderRegexp(`Idempotency-Key`, `.`)
       priority: 2
       middlewares: [reconnect]
       service: keyed
     other:
-      parentRefs: [tenant-a, tenant-b]
+      parentRefs: *parents
       rule: PathPrefix(`/`)
       priority: 1
       middlewares: [reconnect]
       service: oncegate
 
   middlewares:
-    tenant-a:
-      headers: { customRequestHeaders: { X-Tenant: a } }
-    tenant-b:
-      headers: { customRequestHeaders: { X-Tenant: b } }
-    trusted:
-      headers: { customRequestHeaders: { X-Gateway-Secret: hello, Forwarded: "" } }
-    reject:
-      # No client has this address.
-      ipAllowList: { sourceRange: [255.255.255.255], rejectStatusCode: 401 }
+    # The probe meets none of your rules, so the gateway must see exactly the path that it answers.
+    probe:
+      replacePath: { path: /.well-known/oncegate/readyz/traffic }
+    # Only a trusted proxy may set these.
+    untrusted:
+      headers:
+        customRequestHeaders: { X-Tenant: "", X-Gateway-Secret: "", X-User: "", Forwarded: "" }
     # The attempts span more than one health check, so the last can reach another region.
     resend:
       retry:
@@ -83,7 +79,8 @@ http:
           - url: https://10.0.1.12:8080
         serversTransport: oncegate
         # Health checks use the API port.
-        healthCheck: &ready { path: /readyz/traffic, port: 7201, interval: 500ms, timeout: 2s }
+        healthCheck: &ready
+          { path: "/readyz/traffic?upstream", port: 7201, interval: 500ms, timeout: 2s }
     there:
       loadBalancer: &there
         servers:

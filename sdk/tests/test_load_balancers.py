@@ -1,6 +1,5 @@
 """The manual's load balancers in front of `cluster init --folders`, with a distant backup."""
 
-import hashlib
 import os
 import random
 import shutil
@@ -21,7 +20,8 @@ from typing import ClassVar
 import pytest
 
 BINARY = os.environ["ONCEGATE_BINARY"]
-FILES = Path(os.environ["ONCEGATE_CHECKOUT"]) / "docs/gateways"
+CHECKOUT = Path(os.environ["ONCEGATE_CHECKOUT"])
+FILES = CHECKOUT / "docs/gateways"
 TOOLS = Path(os.environ["ONCEGATE_TOOLS"])
 PROGRAMS = f"{os.environ['PATH']}:/usr/sbin:{TOOLS}/bin:{TOOLS}/envoy/bin"
 
@@ -47,15 +47,8 @@ DELAYS = {"here": "1ms", "there": "150ms"}
 # Each process has its own IP address. Links listen on the first two ports, and nodes behind them.
 GATEWAY, API, PEER, OWN_GATEWAY, OWN_API, BALANCER = range(28080, 28086)
 
-POLICY = f"""
-[auth.trusted_header]
-name = "X-Tenant"
-secret_header = "X-Gateway-Secret"
-secret_sha256 = "{hashlib.sha256(b"hello").hexdigest()}"
-
-[[tenant]]
-name = "a"
-"""
+POLICY = (CHECKOUT / "README.md").read_text().split("```toml\n")[1].split("```")[0]
+PROBE = "/.well-known/oncegate/readyz/traffic"
 
 
 class Api(BaseHTTPRequestHandler):
@@ -154,7 +147,7 @@ class Deployment:
         headers = {"authorization": "Bearer key-of-a", "idempotency-key": str(uuid.uuid4())}
         with closing(HTTPConnection(self.balancers[name], BALANCER, timeout=10)) as connection:
             try:
-                connection.request("POST", "/orders", b"{}", {"host": "shop.example", **headers})
+                connection.request("POST", "/payments", b"{}", headers | {"host": "shop.example"})
                 response = connection.getresponse()
             except (OSError, HTTPException):
                 return None
@@ -162,6 +155,14 @@ class Deployment:
             return None
         assert response.headers["x-host"] == "shop.example", name
         return next(it for it, port in self.apis.items() if port == int(response.headers["x-port"]))
+
+    def passing_the_probe(self) -> list[str]:
+        def passes(name: str) -> bool:
+            with closing(HTTPConnection(self.balancers[name], BALANCER, timeout=60)) as connection:
+                connection.request("GET", PROBE)
+                return connection.getresponse().status == 200
+
+        return list(filter(passes, COMMANDS))
 
     def write(self, name: str, method: str, is_keyed: bool) -> bool:
         """Send an unprotected request to a path of its own, and say whether it succeeded."""
@@ -223,6 +224,7 @@ def test_every_load_balancer_uses_tls_and_fails_over_without_resending_a_write(
     for name in COMMANDS:
         deployment.start_balancer(name)
     assert deployment.not_served_by("here") == []
+    assert eventually(lambda: deployment.passing_the_probe() == list(COMMANDS))
 
     # Each write is lost with its gateway. The next one has not been sent, so it moves to another.
     def deliver(write: tuple[str, str, bool]) -> bool:
@@ -242,3 +244,4 @@ def test_every_load_balancer_uses_tls_and_fails_over_without_resending_a_write(
 
     assert [path for path in Api.writes if Api.writes.count(path) > 1] == []
     assert deployment.not_served_by("there") == []
+    assert eventually(lambda: deployment.passing_the_probe() == [])

@@ -11,12 +11,8 @@ use tokio::net::TcpListener;
 
 use crate::support::cluster::Setup;
 use crate::support::http::send;
+use crate::support::policy::readme_policy;
 use crate::support::run;
-
-fn readme_policy() -> String {
-    let (_, block) = include_str!("../../../README.md").split_once("```toml\n").unwrap();
-    block.split_once("```").unwrap().0.to_owned()
-}
 
 /// Starts an API that responds to each order with the number of orders before it.
 async fn start_api() -> SocketAddr {

@@ -2,26 +2,29 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use futures_util::future::join_all;
 use http::Method;
+use tempfile::TempDir;
 
 use crate::gateway::websockets;
 use crate::support::app::App;
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{HttpResponse, send};
-use crate::support::policy::policy;
+use crate::support::policy::{policy, readme_policy};
 use crate::support::proxy::{Kind, Proxy};
 use crate::support::upstream::{Execution, Upstream, whole};
-use crate::support::{fresh_key, run, until};
+use crate::support::{fresh_key, run, tools, until};
 
 mod failover;
+mod probe;
 mod resends;
 mod rules;
 mod timeouts;
 
-/// The trusted proxy settings that match the documented configurations.
+/// The trusted proxy settings that match `trusted-proxy.patch`.
 pub(crate) const AUTH: &str = r#"
 [auth.trusted_header]
 name = "X-Tenant"
@@ -38,6 +41,27 @@ const ID: &str = "x-order";
 /// A rate limit counts requests by this header.
 const CLIENT: &str = "x-client";
 
+/// Where a global load balancer probes a region.
+const PROBE: &str = "/.well-known/oncegate/readyz/traffic";
+
+fn shipped() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/gateways")
+}
+
+/// A copy of the shipped files, patched into trusted proxies as the guide describes.
+fn trusted_proxies() -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    for file in Kind::ALL.iter().flat_map(|kind| kind.files()) {
+        fs::copy(shipped().join(file), folder.path().join(file)).unwrap();
+    }
+
+    let mut patch = Command::new(tools::program("patch"));
+    patch.args(["--fuzz=0", "--input"]).arg(shipped().join("trusted-proxy.patch"));
+    let output = patch.current_dir(&folder).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    folder
+}
+
 /// Removes TLS from a documented file, as the guide describes.
 fn without_tls(text: &str) -> String {
     let lines = text.split_inclusive('\n').filter(|line| !line.ends_with("# TLS\n"));
@@ -45,8 +69,7 @@ fn without_tls(text: &str) -> String {
 }
 
 /// A documented file without TLS, and with the test's addresses substituted.
-fn configuration(file: &str, own: SocketAddr, gateways: [SocketAddr; 3], api_port: u16) -> String {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/gateways").join(file);
+fn configuration(file: &Path, own: SocketAddr, gateways: [SocketAddr; 3], api_port: u16) -> String {
     let envoy = |address: SocketAddr| format!("{}, port_value: {}", address.ip(), address.port());
     let mut text = without_tls(&fs::read_to_string(file).unwrap());
     for (documented, actual) in [
@@ -71,19 +94,20 @@ fn configuration(file: &str, own: SocketAddr, gateways: [SocketAddr; 3], api_por
 
 /// Starts every load balancer in front of three gateways with the same API port.
 async fn start_all(gateways: [SocketAddr; 3], api_port: u16) -> Vec<Proxy> {
-    start_all_with(gateways, api_port, &|_, text| text).await
+    start_all_with(&shipped(), gateways, api_port, &|_, text| text).await
 }
 
-/// Like [`start_all`], after `edit` has changed each file, given its name and its text.
+/// Like [`start_all`], with the files in `folder`. `edit` changes each, given its name and text.
 async fn start_all_with(
+    folder: &Path,
     gateways: [SocketAddr; 3],
     api_port: u16,
     edit: &dyn Fn(&str, String) -> String,
 ) -> Vec<Proxy> {
     let start = |kind: Kind| {
         kind.start(move |own| {
-            let files = kind.files().iter();
-            files.map(|file| edit(file, configuration(file, own, gateways, api_port))).collect()
+            let text = |file: &str| configuration(&folder.join(file), own, gateways, api_port);
+            kind.files().iter().map(|file| edit(file, text(file))).collect()
         })
     };
     let proxies = join_all(Kind::ALL.map(start)).await;
@@ -99,11 +123,11 @@ async fn start_all_with(
     proxies
 }
 
-async fn start_all_before(cluster: &Cluster) -> Vec<Proxy> {
-    start_all([cluster.gateway(0); 3], cluster.api(0).port()).await
+async fn start_all_before(cluster: &Cluster, folder: &Path) -> Vec<Proxy> {
+    start_all_with(folder, [cluster.gateway(0); 3], cluster.api(0).port(), &|_, text| text).await
 }
 
-/// Sends a request of tenant `a`.
+/// Sends a request of the caller `a`.
 async fn request(
     proxy: &Proxy,
     method: &Method,
@@ -176,16 +200,47 @@ async fn assert_sets_forwarding_headers_and_passes_large_ones(proxy: &Proxy, ups
 
 #[test]
 #[ignore = "needs five load balancers"]
-fn load_balancers_set_the_tenant_and_forwarding_headers() {
+fn trusted_proxies_set_the_tenant_and_forwarding_headers() {
     run(async {
         let upstream = Upstream::start().await;
         let cluster = Setup::single(policy(&["a", "b"], AUTH), upstream.address).start().await;
         upstream.on("/pages", |_, _| {
             http::Response::builder().header("link", "x".repeat(60_000)).body(whole("")).unwrap()
         });
-        for proxy in start_all_before(&cluster).await {
+        for proxy in start_all_before(&cluster, trusted_proxies().path()).await {
             assert_sets_tenant_and_passes_keys(&proxy, &upstream).await;
             assert_sets_forwarding_headers_and_passes_large_ones(&proxy, &upstream).await;
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs five load balancers"]
+fn shipped_files_serve_the_readmes_policy_and_clear_a_trusted_proxys_headers() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = Setup::single(readme_policy(), upstream.address).start().await;
+        let forged = ["x-tenant", "x-gateway-secret", "x-user"];
+
+        for proxy in start_all_before(&cluster, &shipped()).await {
+            let kind = proxy.kind;
+            let key = fresh_key();
+            let mut headers = vec![(ID, &*key), ("idempotency-key", &*key)];
+            headers.extend(forged.map(|name| (name, "forged")));
+            let pay = |user| post(&proxy, user, "/payments", &headers, r#"{"order_id":7}"#);
+
+            let first = pay("alice").await;
+            assert_eq!(first.status, 201, "{kind:?}: {first:?}");
+            assert!(pay("alice").await.is_replay(), "{kind:?}");
+
+            // The gateway sees each user's own credential.
+            assert_eq!(pay("bob").await.status, 422, "{kind:?}");
+
+            let executions = executions(&upstream, &key);
+            assert_eq!(executions.len(), 1, "{kind:?}");
+            let received = &executions[0].headers;
+            assert_eq!(received["authorization"], "Bearer key-of-alice", "{kind:?}");
+            assert!(!forged.iter().any(|name| received.contains_key(*name)), "{kind:?}");
         }
     });
 }
@@ -196,7 +251,7 @@ fn load_balancers_pass_websockets() {
     run(async {
         let app = App::fastapi().await;
         let cluster = Setup::single(policy(&["a"], AUTH), app.address).start().await;
-        for proxy in start_all_before(&cluster).await {
+        for proxy in start_all_before(&cluster, trusted_proxies().path()).await {
             websockets::assert_echoes(&mut websockets::open(proxy.address).await).await;
         }
     });

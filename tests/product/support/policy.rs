@@ -24,6 +24,12 @@ pub(crate) fn policy(tenants: &[&str], rest: &str) -> String {
     text + rest
 }
 
+/// The policy that the README prints.
+pub(crate) fn readme_policy() -> String {
+    let (_, block) = include_str!("../../../README.md").split_once("```toml\n").unwrap();
+    block.split_once("```").unwrap().0.to_owned()
+}
+
 /// An admin table to append to a policy. The name is also the token.
 pub(crate) fn admin(name: &str, role: &str) -> String {
     let digest = digest(name);

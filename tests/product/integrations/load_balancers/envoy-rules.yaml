@@ -1,4 +1,4 @@
-# The filters that rules.rs puts first in `http_filters`, indented as they are there.
+# The filters that rules.rs adds to `http_filters`, indented as they are there.
                   - name: envoy.filters.http.local_ratelimit
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit
@@ -11,10 +11,6 @@
                       descriptors:
                         - entries: [key: client]
                           token_bucket: { max_tokens: 2, fill_interval: 3600s }
-                  - name: envoy.filters.http.header_mutation
-                    typed_config:
-                      "@type": type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
-                      mutations: { request_mutations: [remove: x-user] }
                   - name: envoy.filters.http.ext_authz
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz

@@ -10,10 +10,10 @@ use futures_util::future::join_all;
 use http::Method;
 use nix::sys::signal::{Signal, kill};
 
-use super::{AUTH, ID, post, start_all};
+use super::{ID, post, start_all};
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{HttpResponse, send};
-use crate::support::policy::policy;
+use crate::support::policy::readme_policy;
 use crate::support::proxy::{Kind, Proxy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
@@ -38,7 +38,7 @@ pub(super) async fn start_cluster_with(
     operations: &str,
     gateway: &str,
 ) -> Cluster {
-    let text = policy(&["a"], &format!("{AUTH}[defaults]\nlease = '4s'\n{operations}"));
+    let text = readme_policy().replace("[defaults]", "[defaults]\nlease = '4s'") + operations;
     let mut cluster = Setup::new(text, upstream.address).prepare();
     cluster.add_slot();
     for (index, region) in ["local", "remote", "remote", "local"].into_iter().enumerate() {
@@ -82,7 +82,7 @@ pub(super) async fn send_order(
 /// Retries a keyed order until its outcome is final. Returns whether it succeeded.
 pub(super) async fn deliver(proxy: &Proxy, id: &str) -> bool {
     loop {
-        let response = send_order(proxy, "/orders", id, true).await;
+        let response = send_order(proxy, "/payments", id, true).await;
         if response.status == 201 || response.code() == "outcome-indeterminate" {
             return response.status == 201;
         }
@@ -124,7 +124,7 @@ async fn hold(
 ) -> HttpResponse {
     loop {
         let id = fresh_key();
-        let mut response = Box::pin(send_order(proxy, "/orders?hold=170000", &id, is_keyed));
+        let mut response = Box::pin(send_order(proxy, "/payments?hold=170000", &id, is_keyed));
         tokio::select! {
             // On a busy machine, an election or a failed health check can get in the way.
             _ = &mut response => continue,
@@ -171,7 +171,7 @@ fn losing_a_region_under_load_executes_nothing_twice() {
             let mut completed = Vec::new();
             while !is_over.get() {
                 let (keyed, unkeyed) = (fresh_key(), fresh_key());
-                let unkeyed = send_order(proxy, "/orders?hold=100", &unkeyed, false);
+                let unkeyed = send_order(proxy, "/payments?hold=100", &unkeyed, false);
                 let (is_completed, _) = tokio::join!(deliver(proxy, &keyed), unkeyed);
                 completed.extend(is_completed.then_some(keyed));
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -212,6 +212,8 @@ fn reads_flow_while_most_nodes_are_silent() {
             let check = || send(cluster.api(process), Method::GET, "/readyz/traffic", &[], "");
             until("it is unready", async || check().await.unwrap().status == 503).await;
         }
+        let earlier_reads = upstream.reads();
+
         // The reads span several health checks.
         for _ in 0..15 {
             for proxy in &proxies {
@@ -221,6 +223,6 @@ fn reads_flow_while_most_nodes_are_silent() {
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        assert_eq!(upstream.reads(), 15 * proxies.len());
+        assert_eq!(upstream.reads() - earlier_reads, 15 * proxies.len());
     });
 }

@@ -14,10 +14,10 @@ use futures_util::future::join_all;
 use http::{HeaderMap, Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 
-use super::{AUTH, CLIENT, ID, executions, request, start_all_with};
+use super::{CLIENT, ID, PROBE, executions, request, shipped, start_all_with};
 use crate::support::cluster::Setup;
-use crate::support::http::HttpResponse;
-use crate::support::policy::policy;
+use crate::support::http::{HttpResponse, send};
+use crate::support::policy::readme_policy;
 use crate::support::proxy::{Kind, Proxy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
@@ -46,7 +46,6 @@ const HAPROXY: &str = "
     http-request track-sc0 req.hdr(x-client)
     http-request deny deny_status 429 if { sc_http_req_cnt(0) gt 2 }
     http-request deny if { req.hdr(cookie) -m str mallory }
-    http-request del-header X-User
     http-request set-header X-User alice if { req.hdr(cookie) -m str alice }
 ";
 
@@ -64,10 +63,10 @@ const ENVOY_CLUSTER: &str = "
 
 /// Caddy's standard build has no rate limit, so the service keeps one.
 const CADDY: &str = "
-	forward_auth SERVICE {
+	forward_auth @clients SERVICE {
 		uri /limit
 	}
-	forward_auth SERVICE {
+	forward_auth @clients SERVICE {
 		uri /auth
 		copy_headers X-User
 	}
@@ -99,14 +98,18 @@ fn with_rules(file: &str, mut text: String, service: SocketAddr) -> String {
             ("underscores_in_headers off;", NGINX_AUTH),
             ("location / {", nginx_rules()),
         ],
-        "haproxy.cfg" => &[("frontend api", HAPROXY)],
-        "envoy.yaml" => &[("http_filters:", ENVOY_FILTERS), ("\n  clusters:", ENVOY_CLUSTER)],
-        "Caddyfile" => &[("default unknown\n\t}", CADDY)],
-        "traefik-routes.yaml" => {
-            &[("[tenant-a, trusted", ", limit, auth"), ("\n  middlewares:", TRAEFIK)]
+        "haproxy.cfg" => &[("would not apply to the other.", HAPROXY)],
+        "envoy.yaml" => {
+            &[("would not apply to the others.", ENVOY_FILTERS), ("\n  clusters:", ENVOY_CLUSTER)]
         }
+        "Caddyfile" => &[("refuse the probe.", CADDY)],
+        "traefik-routes.yaml" => &[("[untrusted", ", limit, auth"), ("\n  middlewares:", TRAEFIK)],
         _ => &[],
     };
+
+    // Caddy clears this header after the rules, so the guide says to delete that line.
+    text = text.replace("\theader_up -X-User\n", "");
+
     for (place, addition) in additions {
         assert_eq!(text.matches(place).count(), 1, "{file}: {place}");
         text = text.replace(place, &format!("{place}{addition}"));
@@ -177,7 +180,8 @@ impl Case<'_> {
         headers.extend([("x-user", "admin"), ("x-tenant", "b"), ("x-forwarded-for", "forged")]);
         headers.extend(is_keyed.then_some(("idempotency-key", &*id)));
         let body = if [Method::GET, Method::DELETE].contains(method) { "" } else { "{}" };
-        let response = request(proxy, method, "/orders?status=200", &headers, body).await;
+        let path = "/payments?status=200";
+        let response = request(proxy, method, path, &headers, body).await;
 
         let case = format!("{:?}, {method}, keyed: {is_keyed}, {cookie}: {response:?}", proxy.kind);
         assert_eq!(response.status, status, "{case}");
@@ -232,13 +236,23 @@ async fn visit(proxy: &Proxy, method: &Method, path: &str) -> HttpResponse {
 fn every_request_meets_the_access_rule_the_rate_limit_and_the_identity_header() {
     run(async {
         let upstream = Upstream::start().await;
-        let cluster = Setup::single(policy(&["a"], AUTH), upstream.address).start().await;
+        let cluster = Setup::single(readme_policy(), upstream.address).start().await;
         let (service, address) = Service::start(cluster.gateway(0).ip()).await;
         let edit = |file: &str, text| with_rules(file, text, address);
-        let proxies = start_all_with([cluster.gateway(0); 3], address.port(), &edit).await;
+        let proxies =
+            start_all_with(&shipped(), [cluster.gateway(0); 3], address.port(), &edit).await;
 
         let methods = [Method::GET, Method::POST, Method::PATCH, Method::PUT, Method::DELETE];
         assert_all_meet_rules(&proxies, &upstream, &methods).await;
+
+        // Only the probe meets no rule.
+        for proxy in &proxies {
+            until(&format!("{:?} passes the probe", proxy.kind), async || {
+                let headers = [("cookie", "mallory")];
+                send(proxy.address, Method::GET, PROBE, &headers, "").await.unwrap().status == 200
+            })
+            .await;
+        }
 
         // Caddy's way to the gateways that are merely alive begins with a 503 too.
         let caddy = proxies.iter().find(|proxy| proxy.kind == Kind::Caddy).unwrap();

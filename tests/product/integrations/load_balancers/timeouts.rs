@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::failover::{
     API_PORT, LOCAL_GATEWAY, LOCAL_NODE, REMOTE_NODE, deliver, send_order, start_cluster_with,
 };
-use super::{ID, executions, request, start_all_with};
+use super::{ID, executions, request, shipped, start_all_with};
 use crate::support::http::HttpResponse;
 use crate::support::proxy::Proxy;
 use crate::support::upstream::Upstream;
@@ -90,7 +90,7 @@ async fn assert_slow_requests_get_the_gateways_answer(proxy: &Proxy, upstream: &
 /// Sends payments until the load balancer fails one.
 async fn first_failed_payment(proxy: &Proxy) -> HttpResponse {
     loop {
-        let response = send_order(proxy, "/orders", &fresh_key(), true).await;
+        let response = send_order(proxy, "/payments", &fresh_key(), true).await;
         if response.status != 201 && response.header("idempotency-problem").is_none() {
             return response;
         }
@@ -109,7 +109,8 @@ fn slow_requests_are_sent_once_and_fail_no_payment_and_payments_leave_a_frozen_g
         let cluster = start_cluster_with(&upstream, operation, &settings).await;
         let gateways = [LOCAL_GATEWAY, LOCAL_NODE, REMOTE_NODE].map(|it| cluster.gateway(it));
         let edit = |_: &str, text: String| with_short_timeouts(&text);
-        let proxies = start_all_with(gateways, API_PORT, &edit).await;
+        let proxies = start_all_with(&shipped(), gateways, API_PORT, &edit).await;
+        let earlier_reads = upstream.reads();
 
         let check = async |proxy: &Proxy| {
             tokio::select! {
@@ -118,7 +119,7 @@ fn slow_requests_are_sent_once_and_fail_no_payment_and_payments_leave_a_frozen_g
             }
         };
         join_all(proxies.iter().map(check)).await;
-        assert_eq!(upstream.reads(), 4 * proxies.len(), "no read is resent");
+        assert_eq!(upstream.reads() - earlier_reads, 4 * proxies.len(), "no read is resent");
 
         // A payment that the frozen gateway holds times out, and its retry reaches another.
         kill(cluster.nodes[LOCAL_GATEWAY].pid(), Signal::SIGSTOP).unwrap();
