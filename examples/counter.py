@@ -1,6 +1,10 @@
-"""An API on port 3000 that counts its executions. A POST is one, and a GET reads the count."""
+"""An API that counts its executions. A POST is one, and a GET reads the count.
+
+usage: python3 counter.py [PORT]     (default: 3000)
+"""
 
 import json
+import sys
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -25,4 +29,5 @@ class Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
-    ThreadingHTTPServer(("127.0.0.1", 3000), Handler).serve_forever()
+    port = int(sys.argv[1]) if sys.argv[1:] else 3000
+    ThreadingHTTPServer(("127.0.0.1", port), Handler).serve_forever()

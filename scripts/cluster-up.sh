@@ -4,7 +4,11 @@
 #
 # usage: scripts/cluster-up.sh [--dir DIR] [--upstream URL] [--port PORT] [--policy FILE]
 #   --dir DIR       where configuration, data and logs go             [.oncegate/cluster]
-#   --upstream URL  the API behind the gateways, or its replicas with commas; none: the claims API only
+#   --upstream URL  the API behind the gateways, or its replicas with commas; none: the claims API only.
+#                   {region} stands for a node's region, from 1, as in http://127.0.0.1:300{region}
+#   --health-check PATH  where the gateways check that API
+#   --balancer nginx|haproxy  puts that load balancer in each of three regions, on PORT + 801 and on, and a global HAProxy on
+#                   PORT + 800. The nodes then serve TLS, with the certificate authority DIR/tls/ca.pem
 #   --port PORT     the nodes use PORT + 1 and on, + 101 and on, and + 201 and on   [7100]
 #   --nodes N       first members of a new cluster: 1, 3 or 5          [3]
 #   --regions N     regions that they are spread over, 1 to 5          [3]
@@ -12,7 +16,8 @@
 #   --round-trips TIMES  between the regions 1-2, 1-3, 2-3, 1-4 and so on: 80ms,120ms,200ms. scripts/link.py can then cut, slow
 #                   or narrow each link; needs Python 3.10
 #   --delay TIME    the same with one distance for all regions, one way: 40ms
-#   --policy FILE   the policy; none: a tenant `dev` with API key `dev`, an admin with the token `dev-admin`
+#   --policy FILE   the policy; none: a tenant `dev` with API key `dev`, an admin with the token `dev-admin`.
+#                   A policy without an admin gets one, whose token is in DIR/admin.token
 #   --clocks        under clocks that scripts/clock.sh can turn; needs libfaketime
 #   --netns         in networks of their own, for scripts/partition.sh; needs root. An upstream must listen on 10.77.0.254
 #   --disks         with a file system of its own for each node, for scripts/powercut.sh; needs root
@@ -24,6 +29,7 @@ set -euo pipefail
 
 here=$(cd "$(dirname "$0")/.." && pwd)
 dir=.oncegate/cluster upstream='' port=7100 policy='' shards=16 clocks='' disks='' netns='' nodes='' regions=3 delay='' round_trips=''
+balancer='' health_check=''
 [[ ${1-} != --dir ]] || { dir=$2 && shift 2; }
 if (($# == 0)) && [[ -s $dir/options ]]; then
     while IFS= read -r option; do set -- "$@" "$option"; done <"$dir/options"
@@ -32,6 +38,8 @@ while (($#)); do
     case $1 in
     --dir) dir=$2 && shift 2 ;;
     --upstream) upstream=$2 && shift 2 ;;
+    --health-check) health_check=$2 && shift 2 ;;
+    --balancer) balancer=$2 && shift 2 ;;
     --port) port=$2 && shift 2 ;;
     --policy) policy=$2 && shift 2 ;;
     --nodes) nodes=$2 && shift 2 ;;
@@ -42,10 +50,14 @@ while (($#)); do
     --clocks) clocks=yes && shift ;;
     --disks) disks=yes && shift ;;
     --netns) netns=yes && shift ;;
-    *) sed -n '2,22p' "$0" | cut -c3- >&2 && exit 2 ;;
+    *) sed -n '2,27p' "$0" | cut -c3- >&2 && exit 2 ;;
     esac
 done
 [[ ${nodes:-3} == [135] && $regions == [1-5] ]] || { echo "--nodes is 1, 3 or 5, and --regions 1 to 5" >&2 && exit 2; }
+[[ $balancer =~ ^(nginx|haproxy|)$ ]] || { echo "--balancer is nginx or haproxy" >&2 && exit 2; }
+for program in ${balancer:+"$balancer" haproxy}; do
+    PATH=$PATH:/usr/sbin command -v "$program" >/dev/null || { echo "--balancer $balancer needs $program" >&2 && exit 1; }
+done
 
 bin=${ONCEGATE_BIN:-}
 if [[ -z $bin ]]; then
@@ -56,10 +68,13 @@ fi
 mkdir -p "$dir"
 dir=$(cd "$dir" && pwd)
 # A cluster that comes back has the nodes and regions that it was begun with.
+if [[ -n $balancer && (-z $upstream || -n $netns || $regions != 3 || $nodes == 1) ]]; then
+    echo "--balancer needs --upstream and nodes in three regions, and does not go with --netns" >&2 && exit 2
+fi
 [[ -s $dir/nodes ]] || echo "${nodes:-3} $regions" >"$dir/nodes"
 read -r nodes regions <"$dir/nodes"
 printf '%s\n' --upstream "$upstream" --port "$port" --policy "${policy:+$(realpath "$policy")}" --shards "$shards" \
-    --delay "$delay" --round-trips "$round_trips" >"$dir/options"
+    --delay "$delay" --round-trips "$round_trips" --health-check "$health_check" --balancer "$balancer" >"$dir/options"
 names=(eu-west us-east ap-south sa-east af-south)
 region() { echo "${names[($1 - 1) % regions]}"; }
 
@@ -77,9 +92,30 @@ name = "dev-admin"
 token_sha256 = "$(printf %s dev-admin | sha256sum | cut -d' ' -f1)"
 role = "operator"
 END
+elif [[ ! -d $dir/data ]]; then
+    # Only a new cluster reads its policy. `cluster init` adds an admin to one that has none.
+    rm -rf "$dir/init" "$dir/admin.token" "$dir/policy-with-admin.toml"
+    token=$("$bin" cluster init local --node 127.0.0.1:1=local --policy "$policy" --dir "$dir/init" --json |
+        sed -n 's/.*"admin_token": *"\([^"]*\)".*/\1/p')
+    if [[ -n $token ]]; then
+        (umask 077 && echo "$token" >"$dir/admin.token")
+        # The copy must find the files that the policy names beside itself.
+        folder=$(cd "$(dirname "$policy")" && pwd | sed 's/[&|\\]/\\&/g')
+        sed -E "s|((ca\|jwks)_file[\"']? *= *[\"'])([^/])|\1$folder/\3|g" "$dir/init/policy.toml" >"$dir/policy-with-admin.toml"
+    fi
+    rm -rf "$dir/init"
 fi
+[[ ! -s $dir/policy-with-admin.toml ]] || policy=$dir/policy-with-admin.toml
 # Stored requests need a key.
 if grep -q '^[^#]*resume_for' "$policy"; then create_secret encryption.key; fi
+
+# The shipped load balancers reach the gateways over TLS, with the certificates of `cluster init --folders`.
+scheme=http trust=()
+if [[ -n $balancer ]]; then
+    scheme=https trust=(--cacert "$dir/tls/ca.pem") members=()
+    for ((node = 1; node <= nodes; node++)); do members+=(--node "127.0.0.1:$((port + node))=$(region $node)"); done
+    [[ -d $dir/tls ]] || "$bin" cluster init local --folders "${members[@]}" --dir "$dir/tls" >/dev/null
+fi
 
 # Whether a process runs; one that has ended and was not waited for yet does not.
 runs() { kill -0 "$1" 2>/dev/null && ! grep -qs '^State:[[:space:]]*Z' "/proc/$1/status"; }
@@ -136,6 +172,12 @@ else
             ways+=("$ends,$(found_at $from $to),$(address $to):$((port + to)),$(stand_in $from)")
         done
     done
+    # A region's load balancer falls back to the gateway of the next region.
+    for from in ${balancer:+1 2 3}; do
+        to=$((from % 3 + 1))
+        ways+=("$from,$to,127.0.0.1:$((port + 810 + from)),127.0.0.1:$((port + 200 + to)),127.0.0.1"
+            "$from,$to,127.0.0.1:$((port + 820 + from)),127.0.0.1:$((port + 100 + to)),127.0.0.1")
+    done
     rm -f "$dir/links.sock"
     python3 -B "$here/scripts/link.py" serve --dir "$dir" "${distances[@]}" --ways "${ways[@]}" </dev/null >>"$dir/log" 2>&1 &
     echo $! >"$dir/links"
@@ -153,6 +195,8 @@ for ((node = 1; node <= nodes; node++)); do
         echo "node $node runs already (process $(<"$dir/$node.pid"))"
         continue
     fi
+    tls=${balancer:+"tls = { cert_file = \"tls/node-$node/node-$node.pem\", key_file = \"tls/node-$node/node-$node.key\" }"}
+    own_upstreams=${upstreams//\{region\}/$(((node - 1) % regions + 1))}
     peers=''
     for ((peer = 1; peer <= nodes; peer++)); do
         peers+="{ id = $peer, addr = \"$(found_at $node $peer)\", region = \"$(region $peer)\" }, "
@@ -171,14 +215,17 @@ peer_listen = "$(address $node):$((port + node))"
 
 [api]
 listen = "$(address $node):$((port + 100 + node))"
+$tls
 END
     if [[ -n $upstream ]]; then
         cat >>"$dir/$node.toml" <<END
 
 [gateway]
 listen = "$(address $node):$((port + 200 + node))"
-upstream = $upstreams
+upstream = $own_upstreams
+$tls
 END
+        [[ -z $health_check ]] || echo "health_check = { path = \"$health_check\" }" >>"$dir/$node.toml"
     fi
     [[ ! -s $dir/encryption.key ]] || printf '\n[encryption]\nkey_file = "encryption.key"\n' >>"$dir/$node.toml"
     # The process is started directly, so that its number is the node's own and signals reach it.
@@ -197,7 +244,8 @@ done
 
 for ((node = 1; node <= nodes; node++)); do
     for ((try = 0; ; try++)); do
-        curl --silent --fail --max-time 2 --output /dev/null "http://$(address $node):$((port + 100 + node))/readyz" && break
+        curl --silent --fail --max-time 2 ${trust[@]+"${trust[@]}"} --output /dev/null \
+            "$scheme://$(address $node):$((port + 100 + node))/readyz" && break
         if ! runs "$(<"$dir/$node.pid")" || ((try == 300)); then
             echo "node $node did not become ready; the end of $dir/log:" >&2
             tail -n 20 "$dir/log" >&2
@@ -205,8 +253,10 @@ for ((node = 1; node <= nodes; node++)); do
         fi
         sleep 0.1
     done
-    line="node $node ($(region $node)): claims API http://$(address $node):$((port + 100 + node))"
-    [[ -z $upstream ]] || line+=", gateway http://$(address $node):$((port + 200 + node))"
+    line="node $node ($(region $node)): claims API $scheme://$(address $node):$((port + 100 + node))"
+    [[ -z $upstream ]] || line+=", gateway $scheme://$(address $node):$((port + 200 + node))"
     echo "$line"
 done
+[[ -z $balancer ]] || "$here/scripts/balancers.sh" "$balancer" "$dir" "$port" "$nodes" ${has_links:+linked}
+[[ ! -s $dir/admin.token ]] || echo "admin: the token is in $dir/admin.token"
 echo "logs: $dir/log"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the examples of the README and docs/ against a built server. CONTRIBUTING.md explains how
-# to write one. Needs curl, jq, ip, Prometheus, and permission to create user namespaces.
+# to write one. Needs curl, jq, ip, HAProxy, Prometheus, and permission to create user namespaces.
 #
 # usage: scripts/ci/test-manual.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
 # Environment: ONCEGATE_TOOLS holds the test tools [.oncegate/tools].

@@ -79,13 +79,24 @@ def terminal(tmp_path: Path) -> Iterator[Terminal]:
         shell.kill()
 
 
+def enter_checkout(terminal: Terminal) -> None:
+    """Put the reader in a checkout that has the README's build."""
+    for name in ("README.md", "docs", "examples", "scripts"):
+        (terminal.directory / name).symlink_to(DOCS.parent / name)
+    built = terminal.directory / "target/quick/oncegate"
+    built.parent.mkdir(parents=True)
+    built.symlink_to(shutil.which("oncegate") or pytest.fail("oncegate is not on the PATH"))
+
+
 @pytest.mark.parametrize("page", PAGES)
 def test_commands_print_what_the_page_shows(page: str, terminal: Terminal) -> None:
     blocks = blocks_of(page)
     if page in SEQUELS:
         blocks += blocks_of(SEQUELS[page])
     terminal.run("ip link set lo up")
-    if not any("$ oncegate dev" in block.text for block in blocks):
+    if any(block.language == "console" and "cluster-up.sh" in block.text for block in blocks):
+        enter_checkout(terminal)
+    elif not any("$ oncegate dev" in block.text for block in blocks):
         terminal.follow(DEV_CLUSTER)
     for block in blocks:
         if block.file_name:
@@ -95,12 +106,7 @@ def test_commands_print_what_the_page_shows(page: str, terminal: Terminal) -> No
 
 
 def test_readme_prints_what_it_shows(terminal: Terminal) -> None:
-    # Its reader is in a checkout, and has built and started `dev`.
-    for folder in ("examples", "scripts"):
-        (terminal.directory / folder).symlink_to(DOCS.parent / folder)
-    built = terminal.directory / "target/quick/oncegate"
-    built.parent.mkdir(parents=True)
-    built.symlink_to(shutil.which("oncegate") or pytest.fail("oncegate is not on the PATH"))
+    enter_checkout(terminal)
     terminal.run("ip link set lo up")
     terminal.follow(DEV_CLUSTER)
 
