@@ -12,6 +12,7 @@ MEDIANS = "Median in ms (multiple of the limit)"
 LONGEST = "Longest wait (s)"
 
 INCIDENT_COUNTS = "Payments", "Failed clients", "Double charges", OPERATOR, "Upstream requests"
+BY_BALANCER = "Failed clients", "Failed from 6 s on", "Moved (s)", "Returned (s)"
 CROWDS = {
     "slow-route": "2,200 requests wait on one route",
     "slow-route-small": "The same under 256 MiB",
@@ -84,6 +85,28 @@ def crowds() -> list[Row]:
     ]
 
 
+def balancers() -> list[Row]:
+    """One row for each event and layer. Its cells list the load balancers in turn."""
+    groups: dict[tuple[str, str], list[Row]] = {}
+    for row in saved.rows("balancers"):
+        groups.setdefault((row["Event"], row["Global layer"]), []).append(row)
+
+    def exceptions(rows: list[Row]) -> str:
+        unmet = (row for row in rows if row["Target"] != "Met")
+        return "; ".join(f"{row['Load balancer']}: {row['Target'].lower()}" for row in unmet)
+
+    return [
+        {
+            "Event": event,
+            "Global layer": layer,
+            **{title: total([row[title] for row in rows]) for title in ("Payments", *HARM)},
+            **{title: " / ".join(row[title] for row in rows) for title in BY_BALANCER},
+            "Target": exceptions(rows) or "Met",
+        }
+        for (event, layer), rows in groups.items()
+    ]
+
+
 def flow() -> list[Row]:
     rows = []
     for name, run in saved.runs("flow").items():
@@ -102,6 +125,7 @@ TABLES: dict[str, Callable[[], list[Row]]] = {
     **{table.__name__: table for table in (incidents, refusals, crowds, flow, deployments)},
     **{name: partial(saved.rows, name) for name in ("week", "footprint", "overhead")},
     **{name: columns(name, "Measurement", "Result") for name in ("cost", "stored-requests")},
+    "balancers": balancers,
     "scale": columns("scale", "Nodes", "Claims a second", "÷ 3 nodes"),
     "memory": columns(
         "memory", "Row", "Limit", "Served", "Peak memory (with the page cache)", "Kills", *HARM

@@ -61,6 +61,7 @@ MEASUREMENTS = {
         ("--standalone", "--nodes 5", "--home B", "--respond early"),
         jobs=4,
     ),
+    "balancers": Measurement("balancers"),
     "homes": Measurement(
         "homes --seconds 4 --megabytes 50", each("--parts {}", "events kinds"), jobs=2
     ),
@@ -75,3 +76,6 @@ WITH_TUNED = ("stores", "proxy")
 
 # These cases take too long to run twice, so the tuned build replaces the release build.
 ON_TUNED = ("week",)
+
+# Timers decide the figures of these cases, so a debug build may replace the release build.
+ON_DEBUG = ("balancers",)

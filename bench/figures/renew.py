@@ -11,16 +11,20 @@ from pathlib import Path
 
 import pages
 import runner
-from measurements import MEASUREMENTS
+from measurements import MEASUREMENTS, ON_DEBUG
 
 # Only a debug build contains this warning of src/telemetry/build.rs.
 DEBUG_WARNING = b"this build is not optimized"
 
 
-def binary(name: str) -> Path:
+def program(name: str) -> Path:
     if not (Path(name).is_file() and os.access(name, os.X_OK)):
         raise argparse.ArgumentTypeError(f"{name} is not a program")
-    if DEBUG_WARNING in Path(name).read_bytes():
+    return Path(name).resolve()
+
+
+def binary(name: str) -> Path:
+    if DEBUG_WARNING in program(name).read_bytes():
         raise argparse.ArgumentTypeError(f"{name} is a debug build")
     return Path(name).resolve()
 
@@ -30,6 +34,7 @@ def parse_options() -> argparse.Namespace:
     add = parser.add_argument
     add("names", nargs="*", metavar="NAME", help=f"all, or some of {', '.join(MEASUREMENTS)}")
     add("--release", type=binary, help="the binary of cargo build --release")
+    add("--debug", type=program, help=f"replaces --release for {', '.join(ON_DEBUG)}")
     add("--tuned", type=binary, help="the binary of scripts/optimize.sh, to compare as well")
     add("--previous", type=binary, help="the last release, from which upgrades start")
     add("--check", action="store_true", help="changes nothing, and fails if a table is out of date")
@@ -42,7 +47,9 @@ def parse_options() -> argparse.Namespace:
             parser.error(f"there is no measurement {name}; see --help")
         if options.check:
             parser.error("--check takes no names")
-        if not options.release:
+        if options.debug and name not in ON_DEBUG:
+            parser.error(f"{name} cannot run with --debug")
+        if not (options.release or options.debug):
             parser.error(f"{name} needs --release")
         if "PREVIOUS" in MEASUREMENTS[name].command and not options.previous:
             parser.error(f"{name} needs --previous")
@@ -51,7 +58,9 @@ def parse_options() -> argparse.Namespace:
 
 def main() -> None:
     options = parse_options()
-    binaries = runner.Binaries(options.release, options.tuned, options.previous)
+    binaries = runner.Binaries(
+        options.debug or options.release, options.tuned, options.previous, bool(options.debug)
+    )
     errors = [error for name in options.names for error in runner.measure(name, binaries)]
 
     try:

@@ -26,6 +26,7 @@ class Binaries(NamedTuple):
     release: Path
     tuned: Path | None
     previous: Path | None
+    is_debug: bool = False  # A debug build stands in for the release build.
 
 
 def _version(binary: Path) -> str:
@@ -80,7 +81,7 @@ def _rows(command: str, is_suite: bool, binaries: Binaries) -> list[saved.Row]:
 def measure(name: str, binaries: Binaries) -> list[str]:
     """Run the parts that these builds have not measured yet, and return their errors."""
     command, parts, jobs, is_suite = MEASUREMENTS[name]
-    builds = {"release": _version(binaries.release)}
+    builds = {"debug" if binaries.is_debug else "release": _version(binaries.release)}
     if binaries.tuned and name in WITH_TUNED:
         builds["tuned"] = _version(binaries.tuned)
         command = re.sub(r"oncegate([^,]*)", r"oncegate\1,baseline\1", command, count=1)

@@ -110,9 +110,11 @@ async def pay(store: Target, payment: Payment) -> None:
 
 
 class Clients:
-    def __init__(self, store: Store, load: Load) -> None:
+    def __init__(self, store: Store, load: Load, target: Target | None = None) -> None:
+        """Payments go to the store, unless `target` stands in front of it."""
         self.store = store
         self.load = load
+        self._target = target or store
         self.payments: list[Payment] = []
         self._longest_stall = 0.0
         store.cleanup.callback(self._write_history)
@@ -127,7 +129,7 @@ class Clients:
             api_key=self.load.api_key,
         )
         self.payments.append(Payment(region, order))
-        await pay(self.store, self.payments[-1])
+        await pay(self._target, self.payments[-1])
 
     async def pay_for(self, seconds: float) -> None:
         async with self.arriving():

@@ -24,7 +24,7 @@ PEER_PORT = 7101
 API_PORT = 7201
 GATEWAY_PORT = 8080
 
-# Processes from this number on are standalone gateways, one for each region.
+# Processes from this number on are standalone gateways, which take the regions in turn.
 FIRST_GATEWAY = 100
 
 
@@ -35,6 +35,7 @@ class Setup:
     is_one_region: bool = False  # Gives every node the same region in its configuration.
     has_zones: bool = False  # Gives every first member a zone of its own.
     has_standalone_gateways: bool = False
+    standalone_gateways: tuple[int, ...] = ()  # Their numbers, in place of one for each region.
     keeps_node_gateways: bool = False  # Beside the standalone ones.
     limits: Mapping[int, Limits] = field(default_factory=dict)  # By process.
 
@@ -43,6 +44,7 @@ class Setup:
     init_flags: tuple[str, ...] = ()  # Of `cluster init`.
     flags: tuple[str, ...] = ()  # Of `serve` and `gateway`.
     settings: Mapping[str, object] = field(default_factory=dict)  # Such as "memory.bodies".
+    own_settings: Mapping[int, Mapping[str, object]] = field(default_factory=dict)  # By process.
     has_own_api: bool = False  # The case starts the API, in place of the rig's.
 
     policy: str | None = None  # Replaces the policy that the next four fields describe.
@@ -73,6 +75,7 @@ class Cluster(Store):
 
         standalone = [FIRST_GATEWAY + index for index in range(len(self.regions))]
         self.gateways = standalone if self.setup.has_standalone_gateways else self.nodes
+        self.gateways = list(self.setup.standalone_gateways) or self.gateways
         self.processes = sorted({*self.nodes, *self.gateways})
         self.withdrawn: set[int] = set()  # Processes that the load balancers do not use.
         self.api = api.Api()
@@ -295,7 +298,8 @@ class Cluster(Store):
             peer_listen=str(self.address(process, PEER_PORT)),
         )
 
-        for name, value in self.setup.settings.items():
+        settings = {**self.setup.settings, **self.setup.own_settings.get(process, {})}
+        for name, value in settings.items():
             table, key = name.split(".", 1)
             tables.setdefault(table, {})[key] = value
 

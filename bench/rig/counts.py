@@ -1,6 +1,7 @@
 """The four counts: second effects, lost effects, failed clients and keys that needed an operator."""
 
 import asyncio
+import time
 from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
@@ -77,9 +78,15 @@ async def lost_keys(cluster: Cluster, payments: list[Payment], effects: Effects)
 
 
 async def count(
-    cluster: Cluster, payments: list[Payment], effects: Effects | None = None
+    cluster: Cluster,
+    payments: list[Payment],
+    effects: Effects | None = None,
+    repaired: float | None = None,
 ) -> Counts:
-    """End every fault and count. A process that was stopped stays down."""
+    """End every fault and count. A process that was stopped stays down.
+
+    If the case has ended its last fault earlier, `repaired` says when, which shortens the wait.
+    """
     if cluster.setup.has_own_api and not effects:
         raise RuntimeError("the rig cannot see the effects of a case's own API; pass `effects`")
     effects = effects or cluster.api.executed_keys
@@ -91,7 +98,8 @@ async def count(
     # An abandoned claim shows only after its lease, which a new leader may have extended.
     if failed_keys(payments) or lost:
         await cluster.settle(1)
-        await asyncio.sleep(cluster.setup.lease_seconds + 1)
+        waited = time.monotonic() - repaired if repaired else 0
+        await asyncio.sleep(cluster.setup.lease_seconds + 1 - waited)
 
     left = await indeterminate_keys(cluster)
     repeated = {key for key, times in Counter(effects()).items() if times > 1}

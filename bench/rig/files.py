@@ -5,6 +5,8 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from .native import ROOT
+
 # Nothing outside the rig can reach its networks.
 API_KEY = "client"
 ADMIN_TOKEN = "operator"
@@ -26,13 +28,8 @@ def operation(match: str, **settings: object) -> str:
 
 def first_policy(**defaults: object) -> str:
     """The README's policy, with further defaults. Any credential belongs to the tenant `app`."""
-    callers = ["header:Authorization", "cookie:sessionid"]
-    passthrough = toml({"tenant": "app", "from": callers, "credentials": "rotating"})
-    settings = toml({"scope": "account", "on_unknown": "expire", **defaults})
-    payments = operation(
-        "POST /payments", money=True, references=["/order_id"], store={"500": "unknown"}
-    )
-    return f"\n[auth.passthrough]\n{passthrough}\n[defaults]\n{settings}{payments}"
+    policy = (ROOT / "README.md").read_text().split("```toml\n")[1].split("```")[0]
+    return "\n" + policy.replace("[defaults]\n", f"[defaults]\n{toml(defaults)}")
 
 
 def with_admin(policy: str) -> str:

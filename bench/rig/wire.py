@@ -5,7 +5,7 @@ import json
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
-from socket import socket
+from socket import SO_REUSEADDR, SOL_SOCKET, socket
 from typing import Any, NamedTuple
 
 from .namespace import Namespace, tcp_socket
@@ -85,6 +85,7 @@ async def listen(
             await serve(reader, writer)
 
     listener = address.new_socket()
+    listener.setsockopt(SOL_SOCKET, SO_REUSEADDR, 1)
     listener.bind((address.host, address.port))
     return await asyncio.start_server(accept, sock=listener, backlog=4096)
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Checks the rig, and looks briefly for false refusals. With EXHAUSTIVE=1, it also runs every case in
-# its shortest form, whose figures mean nothing.
+# Checks the rig, looks briefly for false refusals, and stops a region's API behind nginx and HAProxy.
+# With EXHAUSTIVE=1, it also runs every case in its shortest form, whose figures mean nothing.
 # That needs root and the programs of .ci/install, and leaves out etcd and Restate.
 #
 # usage: scripts/ci/rig.sh BINARY
@@ -12,6 +12,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 declare -A shortest=(
+    [balancers]="--balancers nginx HAProxy --events api-down --seconds 1 --no-targets"
     [basics]="--seconds 1"
     [cost]="--payments 5 --kills 1 --no-targets"
     [crowds]="--rows paused"
@@ -41,7 +42,7 @@ fi
 
 for path in bench/cases/[a-z]*; do
     name=$(basename "$path" .py)
-    if [[ ${EXHAUSTIVE-} == 1 || $name == smoke || $name == refusals ]]; then
+    if [[ ${EXHAUSTIVE-} == 1 || $name =~ ^(smoke|refusals|balancers)$ ]]; then
         # A case that is not listed runs with its defaults, so none can be forgotten.
         read -ra options <<<"${shortest[$name]-}"
         printf '\n-- %s, at %d s\n' "$name" "$SECONDS"
