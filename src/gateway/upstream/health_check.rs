@@ -7,7 +7,7 @@ use axum::body::Body;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, TE, USER_AGENT};
 use http::{Method, Request};
 use http_body_util::BodyExt;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::pool::Pool;
 use super::replica::Replica;
@@ -34,6 +34,8 @@ pub(super) async fn run(check: HealthCheck, replica: Arc<Replica>, pool: Weak<Po
         replica.health.note_silence((Instant::now() >= deadline).then_some(started));
         let result = result.unwrap_or_else(|_| Err("timed out".into()));
         replica.health.note_check(started, result.is_ok());
+        // A check that has hung has had its pause, so the next one confirms the outage at once.
+        let next = if result.is_ok() { Instant::now() } else { started } + check.interval;
         match result {
             Ok(()) => {
                 failures = 0;
@@ -45,7 +47,7 @@ pub(super) async fn run(check: HealthCheck, replica: Arc<Replica>, pool: Weak<Po
                 replica.health.checked(failures < check.failures, &reason);
             }
         }
-        sleep(check.interval).await;
+        sleep_until(next).await;
     }
 }
 
