@@ -28,6 +28,9 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a result must persist to take effect. Longer than an election.
 const GRACE: Duration = Duration::from_secs(3);
 
+/// The same for a process that is cut off. No election ends that, so the next comparison decides.
+const CUT_OFF_GRACE: Duration = Duration::from_secs(1);
+
 /// How long a published offer is valid. Below [`GRACE`], so a dead process removes no other.
 pub(super) const OFFER_TTL: Duration = Duration::from_millis(2500);
 
@@ -106,7 +109,8 @@ impl Traffic {
         let responses = join_all(members.iter().map(|(peer, _)| request(peer.id))).await;
         if own.level != Level::best(router) {
             let may_stay = own.level.shards > 0 || !is_cut_off(&responses);
-            self.lock().observe(may_stay && !is_outdone(own, &responses), clock::now());
+            let grace = if may_stay { GRACE } else { CUT_OFF_GRACE };
+            self.lock().observe(may_stay && !is_outdone(own, &responses), grace, clock::now());
         }
     }
 
@@ -140,10 +144,10 @@ impl State {
         (self.takes_traffic, self.contradicted_since) = (true, None);
     }
 
-    fn observe(&mut self, should_take_traffic: bool, now: Instant) {
+    fn observe(&mut self, should_take_traffic: bool, grace: Duration, now: Instant) {
         let since = *self.contradicted_since.get_or_insert(now);
         if should_take_traffic == self.takes_traffic
-            || now.saturating_duration_since(since) >= GRACE
+            || now.saturating_duration_since(since) >= grace
         {
             (self.takes_traffic, self.contradicted_since) = (should_take_traffic, None);
         }
@@ -232,7 +236,7 @@ mod tests {
         state.admit();
         let results = [false, false, false, true, false, false, false, false, true, true];
         let taken = results.into_iter().zip(0..).map(|(result, second)| {
-            state.observe(result, start + Duration::from_secs(second));
+            state.observe(result, GRACE, start + Duration::from_secs(second));
             state.takes_traffic
         });
         assert_eq!(Vec::from_iter(taken), [[true; 7].as_slice(), &[false; 3]].concat());
