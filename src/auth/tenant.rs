@@ -327,7 +327,10 @@ impl Tenants {
         names: &[String],
     ) -> Result<Option<Credential>, Problem> {
         let Some(header) = &self.shared.trusted_header else { return Ok(None) };
-        let Some(named) = trusted_header::tenant(header, headers, names)? else { return Ok(None) };
+        let secrets = &self.shared.options.trusted_secrets.others;
+        let Some(named) = trusted_header::tenant(header, secrets, headers, names)? else {
+            return Ok(None);
+        };
         let tenant = self.tenant(&String::from_utf8_lossy(named))?;
         let credential = match &self.shared.options.trusted_caller {
             None => TRUSTED_CREDENTIAL.into(),

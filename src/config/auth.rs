@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use http::HeaderName;
 
-use self::options::{AuthOptions, JwtOptions};
+use self::options::{AuthOptions, JwtOptions, ProxySecrets};
 use super::jwks::KeySet;
 use super::operation::callers::tenant_name;
-use super::policy::{Keys, digest, only_one};
+use super::policy::{Keys, digest_list, only_one};
 use super::syntax::diagnostic::Diagnostics;
 use super::syntax::section::{Located, Section};
 use super::{Field, Operation, operation};
@@ -63,7 +63,7 @@ pub struct TrustedHeader {
 pub struct SharedSecret {
     /// The header that holds it.
     pub header: HeaderName,
-    /// Its SHA-256.
+    /// Its SHA-256; the first, if the policy lists several.
     pub sha256: [u8; 32],
 }
 
@@ -105,10 +105,12 @@ pub(super) fn read(policy: &Section<'_>, keys: &mut Keys) -> Option<(AuthSetting
         let rejects = section.choice("unlisted_tenants", &[("accept", false), ("reject", true)]);
         section.finish();
         let (jwt, jwt_options) = jwt?.unzip();
-        let (trusted_header, trusted_caller) = trusted?.unzip();
+        let (trusted_header, proxy) = trusted?.unzip();
+        let ProxyOptions { caller, secrets } = proxy.unwrap_or_default();
         let options = AuthOptions {
             jwt: jwt_options.unwrap_or_default(),
-            trusted_caller: trusted_caller.flatten(),
+            trusted_caller: caller,
+            trusted_secrets: secrets,
             passthrough: passthrough?,
             forward: forward?,
             api_key_header,
@@ -222,8 +224,14 @@ fn key_file(section: &Section<'_>, file: &Located<String>) -> PathBuf {
     path
 }
 
-/// Reads `trusted_header`, and its `caller_header` if any.
-fn trusted(section: &Section<'_>, keys: &mut Keys) -> Option<(TrustedHeader, Option<HeaderName>)> {
+/// The settings of `trusted_header` that its public struct does not expose.
+#[derive(Default)]
+struct ProxyOptions {
+    caller: Option<HeaderName>,
+    secrets: ProxySecrets,
+}
+
+fn trusted(section: &Section<'_>, keys: &mut Keys) -> Option<(TrustedHeader, ProxyOptions)> {
     let caller = if_set(section, "caller_header", header);
     let name = header(section, "name");
     let by_certificate = section.has("client_names");
@@ -231,30 +239,38 @@ fn trusted(section: &Section<'_>, keys: &mut Keys) -> Option<(TrustedHeader, Opt
     let by_secret = !by_certificate || section.has("secret_header") || section.has("secret_sha256");
     let secret = by_secret.then(|| shared_secret(section, name.as_ref(), keys));
     section.finish();
-    let secret = match secret {
+    let (secret, secrets) = match secret {
         None => None,
         Some(read) => Some(read?),
-    };
+    }
+    .unzip();
     if secret.as_ref().is_some_and(|secret| caller.as_ref() == Some(&secret.header)) {
         section.wrong_value("caller_header", "must differ from \"secret_header\"");
     }
-    Some((TrustedHeader { name: name?, secret, client_names: client_names? }, caller))
+    let options = ProxyOptions { caller, secrets: secrets.unwrap_or_default() };
+    Some((TrustedHeader { name: name?, secret, client_names: client_names? }, options))
 }
 
 fn shared_secret(
     section: &Section<'_>,
     name: Option<&HeaderName>,
     keys: &mut Keys,
-) -> Option<SharedSecret> {
+) -> Option<(SharedSecret, ProxySecrets)> {
     let header = header(section, "secret_header");
-    let secret = digest(section, "secret_sha256");
+    let digests = digest_list(section, "secret_sha256");
     if header.is_some() && name == header.as_ref() {
         section.wrong_value("secret_header", "must differ from \"name\"");
     }
-    if let Some(secret) = &secret {
-        only_one(section, keys, secret, "[auth] \"trusted_header\"".to_owned());
+    for digest in digests.iter().flatten() {
+        only_one(section, keys, digest, "[auth] \"trusted_header\"".to_owned());
     }
-    Some(SharedSecret { header: header?, sha256: secret?.value })
+
+    let digests = Vec::from_iter(digests?.into_iter().map(|digest| digest.value));
+    let (first, others) = digests.split_first()?;
+    let is_list =
+        section.table_itself().get("secret_sha256").is_some_and(|it| it.get_ref().is_array());
+    let secrets = ProxySecrets { others: others.to_vec(), is_list };
+    Some((SharedSecret { header: header?, sha256: *first }, secrets))
 }
 
 /// Reads certificate names, normalized like [`Client::names`](crate::net::listener::Client).

@@ -350,7 +350,7 @@ fn credentials(tenant: &Section<'_>, keys: &mut Keys) -> Option<Vec<CredentialSe
                 table.wrong_value("name", message);
             }
         }
-        let digests = api_key_digests(&table);
+        let digests = digest_list(&table, "api_key_sha256");
         for (digest, name) in digests.iter().flatten().zip(name.iter().cycle()) {
             let label = format!("{}, credential \"{}\"", tenant.label, name.value);
             only_one(&table, keys, digest, label);
@@ -371,15 +371,17 @@ fn credentials(tenant: &Section<'_>, keys: &mut Keys) -> Option<Vec<CredentialSe
     Some(credentials.into_iter().collect::<Option<Vec<_>>>()?.into_iter().flatten().collect())
 }
 
-/// The digests of a credential's API keys. Several let a key be rotated with an overlap.
-fn api_key_digests(section: &Section<'_>) -> Option<Vec<Located<[u8; DIGEST_BYTES]>>> {
-    const SETTING: &str = "api_key_sha256";
-    let texts = section.require(SETTING, section.text_or_texts(SETTING))?;
+/// One digest or several, which let a secret be rotated with an overlap.
+pub(super) fn digest_list(
+    section: &Section<'_>,
+    setting: &'static str,
+) -> Option<Vec<Located<[u8; DIGEST_BYTES]>>> {
+    let texts = section.require(setting, section.text_or_texts(setting))?;
     if texts.is_empty() {
-        section.wrong_value(SETTING, "must list at least one digest");
+        section.wrong_value(setting, "must list at least one digest");
         return None;
     }
-    texts.into_iter().map(|text| checked_digest(section, SETTING, text)).collect()
+    texts.into_iter().map(|text| checked_digest(section, setting, text)).collect()
 }
 
 /// Registers a secret digest and reports a duplicate.

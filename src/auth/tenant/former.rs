@@ -113,22 +113,28 @@ pub(super) fn methods(policy: &Policy, active: &Registry) -> Vec<Option<Tenants>
             let renamed = newer().find_map(|it| it.tokens.as_ref()?.renamed(jwt, &options.jwt));
             renamed.unwrap_or_else(|| TokenVerifier::new(jwt, &options.jwt)).accepting_id_tokens()
         });
+        // A proxy proves itself with its present secrets, whatever the former policy listed.
+        let mut trusted_secrets = &options.trusted_secrets;
         let trusted_header = former.auth.trusted_header.as_ref().map(|own| {
-            let mut proxies = newer().filter_map(|it| it.trusted_header.as_ref());
-            let newest = proxies.find(|it| is_same_proxy(it, own)).unwrap_or(own);
+            let mut proxies = newer()
+                .filter_map(|it| Some((it.trusted_header.as_ref()?, &it.options.trusted_secrets)));
+            let newest = proxies.find(|(it, _)| is_same_proxy(it, own));
+            let (newest, secrets) = newest.unwrap_or((own, trusted_secrets));
+            trusted_secrets = secrets;
             TrustedHeader { name: own.name.clone(), ..newest.clone() }
         });
         let forwarder = options.forward.as_ref().map(|own| {
             let mut endpoints = newer().filter_map(|it| it.options.forward.as_ref());
             Forwarder::former(endpoints.find(|it| is_same_endpoint(it, own)).unwrap_or(own))
         });
-        let (options, is_former) = (options.clone(), true);
+        let mut options = options.clone();
+        options.trusted_secrets = trusted_secrets.clone();
         let registry = Registry {
             tokens,
             trusted_header,
             forwarder,
             options,
-            is_former,
+            is_former: true,
             ..Registry::default()
         };
         all.push(Some(Tenants { shared: Arc::new(registry) }));

@@ -205,6 +205,21 @@ async fn only_a_trusted_gateway_can_name_a_tenant() {
 }
 
 #[tokio::test]
+async fn proxy_may_send_any_listed_secret() {
+    let auth = format!(
+        "[auth.trusted_header]\nname = 'X-Tenant'\nsecret_header = 'X-Secret'\n\
+         secret_sha256 = ['{}', '{}']\n",
+        hex("new"),
+        hex("old")
+    );
+    let tenants = tenants(Path::new("policy.toml"), &auth);
+    for (secret, is_accepted) in [("new", true), ("old", true), ("older", false)] {
+        let headers = lines(&[("x-tenant", "acme"), ("x-secret", secret)]);
+        assert_eq!(who(&tenants, &headers, Use::Gateway).await.is_ok(), is_accepted, "{secret}");
+    }
+}
+
+#[tokio::test]
 async fn a_certificate_proves_a_trusted_gateway_in_the_place_of_a_secret() {
     let secret = format!("secret_header = \"X-Secret\"\nsecret_sha256 = \"{}\"\n", hex("s"));
     for (more, may_send_secret) in [("", false), (secret.as_str(), true)] {

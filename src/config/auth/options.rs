@@ -13,12 +13,22 @@ pub(crate) struct AuthOptions {
     pub(crate) jwt: JwtOptions,
     /// The header in which a trusted proxy names the caller.
     pub(crate) trusted_caller: Option<HeaderName>,
+    pub(crate) trusted_secrets: ProxySecrets,
     /// Excludes `forward`.
     pub(crate) passthrough: Option<Passthrough>,
     pub(crate) forward: Option<ForwardAuth>,
     pub(in crate::config) api_key_header: Option<HeaderName>,
     /// Whether a verified tenant must also have a `[[tenant]]` entry.
     pub(crate) rejects_unlisted: bool,
+}
+
+/// The digests that a trusted proxy's secret may have during a rotation.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ProxySecrets {
+    /// All but the first, which is in the public settings.
+    pub(crate) others: Vec<[u8; 32]>,
+    /// Whether they are written as a list, which releases before 0.10.0 cannot read.
+    pub(crate) is_list: bool,
 }
 
 #[derive(Clone, Debug, Default)]

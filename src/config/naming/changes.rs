@@ -260,6 +260,7 @@ pub(crate) fn identifies_alike(one: &Policy, other: &Policy) -> bool {
         let AuthOptions {
             jwt,
             trusted_caller,
+            trusted_secrets: _,
             passthrough,
             forward,
             api_key_header: _,

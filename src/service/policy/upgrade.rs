@@ -107,12 +107,14 @@ fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + 
         let status = operation.reconcile.as_ref().map(|lookup| &lookup.response.status);
         status.is_some_and(|status| !matches!(status, StatusMapping::Fixed(..300)))
     };
-    // A backup's former namings may have the setting even if its policy has not.
+    // A backup's former namings may have these even if its policy has not.
     let had_former_names =
         policy.with_former().flat_map(Policy::listed).any(|it| it.former_names.is_some());
+    let had_secret_list = policy.with_former().any(|it| it.auth_options.trusted_secrets.is_list);
 
     let values = [
         (RELEASE_0_10, "operation.former_names", had_former_names),
+        (RELEASE_0_10, "auth.trusted_header.secret_sha256 = [...]", had_secret_list),
         (RELEASE_0_8, "auth.forward.caller = [...]", forward.is_some_and(|it| it.has_caller_list)),
         (
             RELEASE_0_7,
