@@ -4,6 +4,7 @@
 #
 # usage: packaging/linux.sh deb|rpm OUTDIR BINARY [TARGET VERSION]
 # Environment: FAST=1 does not compress. NOTICES names the output of notices.py, if you have it.
+#              HELP names the output of help.sh, which a binary for another machine needs.
 #              MAINTAINER is the packager's name and address.
 set -euo pipefail
 [[ ($# == 3 || $# == 5) && $1 =~ ^(deb|rpm)$ ]] || { sed -n 's/^# usage/usage/p' "$0" >&2 && exit 2; }
@@ -16,14 +17,27 @@ version=${version//-/\~}
 
 cd "$(dirname "$0")/.."
 umask 022
+NEEDRESTART=/etc/needrestart/conf.d/oncegate.conf
 stage=$(mktemp -d) root=$stage/root
 trap 'rm -rf "$stage"' EXIT
 
+stage_help() { # ZSH_DIRECTORY
+    local help=${HELP:-$stage/help} share=$root/usr/share
+    [[ -n ${HELP-} ]] || packaging/help.sh "$binary" "$help"
+    install -D -m 644 "$help/completions/oncegate.bash" "$share/bash-completion/completions/oncegate"
+    install -D -m 644 "$help/completions/oncegate.zsh" "$share/zsh/$1/_oncegate"
+    install -D -m 644 -t "$share/fish/vendor_completions.d" "$help/completions/oncegate.fish"
+    install -D -m 644 -t "$share/man/man1" "$help"/man/man1/*
+    gzip -9n "$share"/man/man1/*
+}
+
 # No package owns /etc/oncegate or /var/lib/oncegate, so that no removal deletes them.
-stage_files() { # LICENCE_FILE
+stage_files() { # LICENCE_FILE ZSH_DIRECTORY
     local units=$root/usr/lib/systemd/system notices=$root/${1%/*}/THIRD-PARTY-NOTICES
     install -D "$binary" "$root/usr/bin/oncegate"
     install -D -m 644 -t "$root/usr/share/oncegate" deploy/systemd/low-ports.conf deploy/sysctl/*
+    install -t "$root/usr/share/oncegate" deploy/certificate.sh
+    stage_help "$2"
     install -D -m 644 LICENSE "$root/$1"
     if [[ -n ${NOTICES-} ]]; then cat "$NOTICES"; else packaging/notices.py "$target"; fi >"$notices"
     mkdir -p "$units"
@@ -36,10 +50,12 @@ build_deb() {
     [[ ${FAST-} != 1 ]] || compression=none
     glibc=$(readelf --version-info "$binary" | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -n 1)
 
-    stage_files usr/share/doc/oncegate/copyright
+    stage_files usr/share/doc/oncegate/copyright vendor-completions
     for script in postinst prerm postrm; do
         install -D "packaging/linux/$script.sh" "$root/DEBIAN/$script"
     done
+    install -D -m 644 deploy/systemd/needrestart.conf "$root$NEEDRESTART"
+    echo "$NEEDRESTART" >"$root/DEBIAN/conffiles"
     (cd "$root" && find usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
     cat packaging/linux/control - >"$root/DEBIAN/control" <<END
 Version: $version-1
@@ -55,7 +71,7 @@ build_rpm() {
     local payload=w6.xzdio
     [[ ${FAST-} != 1 ]] || payload=w0.gzdio
 
-    stage_files usr/share/licenses/oncegate/LICENSE
+    stage_files usr/share/licenses/oncegate/LICENSE site-functions
     rpmbuild -bb --quiet --target "$machine-linux" packaging/linux/oncegate.spec \
         --define "_topdir $stage/rpm" --define "_dbpath $stage/db" --define "_rpmdir $out" \
         --define "_sourcedir $PWD/packaging/linux" \

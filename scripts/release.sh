@@ -34,10 +34,9 @@ binaries[$target]=$binary
 version=$("$binary" --version | cut -d ' ' -f 2)
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
-mkdir -p "$out" "$stage/files/completions"
-for shell in bash zsh fish; do
-    "$binary" completions "$shell" >"$stage/files/completions/oncegate.$shell"
-done
+mkdir -p "$out"
+export HELP=$stage/files
+packaging/help.sh "$binary" "$HELP"
 scripts/ci/manual.sh "$stage/files/manual" >&2
 
 contents=(LICENSE ./*.md docs sdk/docs deploy)

@@ -47,6 +47,7 @@ mod key_field;
 mod key_ids;
 mod listen;
 mod log_args;
+mod man_pages;
 mod otel_env;
 mod ownership;
 mod policy;
@@ -125,6 +126,9 @@ enum Command {
     /// Prepare or complete a change of a Helm release; the chart's Jobs run this
     #[command(hide = true)]
     ChartHook(chart_hook::ChartHookArgs),
+    /// Write the manual pages; the packaging scripts run this
+    #[command(hide = true)]
+    ManPages(man_pages::ManPagesArgs),
 }
 
 /// Whether a process may form a new cluster: it is an initial member that has never run.
@@ -223,6 +227,7 @@ pub fn run() -> ExitCode {
         Command::Verify(args) => verify::run(&args),
         Command::Probe(args) => probe::run(&args),
         Command::Completions(args) => completions::run(&args, Arguments::command()),
+        Command::ManPages(args) => man_pages::run(&args, Arguments::command()),
         Command::Bench(args) => bench::run(&args).map_err(CliError::Message),
     };
     let status = match result {

@@ -34,5 +34,9 @@ mv "%{oncegate_root}/usr" "%{buildroot}"
 %defattr(-,root,root,-)
 /usr/bin/oncegate
 /usr/lib/systemd/system/oncegate.service
+/usr/share/bash-completion/completions/oncegate
+/usr/share/fish/vendor_completions.d/oncegate.fish
+/usr/share/man/man1/oncegate*.1.gz
 /usr/share/oncegate
+/usr/share/zsh/site-functions/_oncegate
 %license /usr/share/licenses/oncegate

@@ -18,7 +18,7 @@ if [[ $package == *.deb ]]; then
     manager=(dpkg --root "$root" --log /dev/null --force-depends --path-include '*')
     install=(--install) remove=--purge
 else
-    manager=(rpm --root "$root" --nodeps)
+    manager=(rpm --root "$root" --nodeps --define "_excludedocs 0")
     install=(--upgrade --replacepkgs) remove=--erase
 fi
 
@@ -37,6 +37,15 @@ manage "${install[@]}" "$package"
 grep -q '^useradd .* oncegate$' calls || fail "it creates no user"
 ! grep shadows output || fail "it warns on a clean host"
 grep -q '^ring ' usr/share/*/oncegate/THIRD-PARTY-NOTICES || fail "it lacks the licence notices"
+[[ -x usr/share/oncegate/certificate.sh ]] || fail "it cannot renew a certificate"
+grep -q records usr/share/bash-completion/completions/oncegate || fail "it lacks the completions"
+zgrep -q 'fence' usr/share/man/man1/oncegate-records-resolve.1.gz || fail "it lacks the manual pages"
+if [[ $package == *.deb ]]; then
+    # needrestart evaluates the file, and skips a unit whose first matching pattern has the value 0.
+    # shellcheck disable=SC2016
+    perl -e 'do "./etc/needrestart/conf.d/oncegate.conf"; my ($pattern, $restarts) = %{$nrconf{override_rc}};
+        exit !("oncegate.service" =~ $pattern && $restarts eq 0)' || fail "needrestart would restart the node"
+fi
 add_libraries usr/bin/oncegate
 chroot . "$(grep -oP '^ExecStart=\K\S+' usr/lib/systemd/system/oncegate.service)" --version
 

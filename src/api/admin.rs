@@ -39,6 +39,7 @@ mod approval;
 mod audit;
 pub(super) mod audit_trail;
 mod backup;
+mod certificates;
 mod clock;
 mod cluster;
 mod credential;
@@ -130,6 +131,7 @@ pub(crate) mod responses {
     pub(crate) use super::advice::{AdviceList, AdviceView};
     pub(crate) use super::audit::AuditEntry;
     pub(crate) use super::backup::BackupView;
+    pub(crate) use super::certificates::CertificateView;
     pub(crate) use super::clock::{AcceptClockResponse, ClockStepView};
     pub(crate) use super::cluster::{
         ClusterView, FeatureVersionView, NodeView, ShardView, TransferResponse,

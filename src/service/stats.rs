@@ -2,6 +2,7 @@
 //!
 //! It reads the existing metrics once per interval, so it adds nothing to the request path.
 
+pub(crate) mod certificates;
 pub(crate) mod resources;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -66,6 +67,7 @@ pub(crate) fn start(client: &Client, metrics: &PrometheusHandle) {
 async fn report(client: Client, metrics: PrometheusHandle) {
     let name = process_name(&client);
     let mut recent = RecentReadings::default();
+    let mut reminder = certificates::Reminder::default();
     loop {
         // The margin keeps a timer that fires early from reporting an interval twice.
         let earliest = client.wall().as_millis() + INTERVAL.get() / 10;
@@ -79,6 +81,9 @@ async fn report(client: Client, metrics: PrometheusHandle) {
         let own = report.operations.entry(PROCESS.to_owned()).or_default();
         own.extend(Ledger::local().to_values());
         resources::update(own);
+        let expiring = certificates::expiring(at);
+        reminder.remind(&expiring, at);
+        own.extend(expiring);
         client.stats().publish(report).await;
     }
 }

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::backup::BackupView;
+use super::certificates::CertificateView;
 use super::clock::ClockView;
 use super::healing::{HealingView, require_undrained};
 use super::lost_upstreams::LostUpstreamView;
@@ -70,6 +71,9 @@ pub(crate) struct ClusterView<'a> {
     /// The services that a gateway has lost. A standalone gateway lists only its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) lost_upstreams: Vec<LostUpstreamView>,
+    /// The certificates that expire within 30 days. A standalone gateway lists only its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) expiring_certificates: Vec<CertificateView>,
     // Release 0.1.0 does not report it.
     #[schema(value_type = FeatureVersionView)]
     pub(crate) feature_version: Option<FeatureVersionView>,
@@ -209,6 +213,7 @@ pub(in crate::api) async fn status(
         quarantine,
         resources: api.backend.client().map(ResourceView::all).unwrap_or_default(),
         lost_upstreams: api.backend.client().map(LostUpstreamView::all).unwrap_or_default(),
+        expiring_certificates: api.backend.client().map(CertificateView::all).unwrap_or_default(),
         ..view
     }))
 }
@@ -353,6 +358,7 @@ fn view<'a>(
         quarantine: None,
         resources: Vec::new(),
         lost_upstreams: Vec::new(),
+        expiring_certificates: Vec::new(),
     }
 }
 

@@ -102,6 +102,12 @@ type BackupView = {
   location: string;
 };
 
+type CertificateView = {
+  expires_at: string;
+  file: string;
+  process: string;
+};
+
 type ClockStepView = {
   cluster_time: string;
   needs_acceptance: boolean;
@@ -117,6 +123,7 @@ type ClockView = {
 type ClusterView = {
   backup?: BackupView | null;
   clock: ClockView;
+  expiring_certificates?: Array<CertificateView>;
   feature_version: FeatureVersionView;
   former_namings?: NamingProgress | null;
   healing?: HealingView | null;

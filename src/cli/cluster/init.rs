@@ -28,6 +28,7 @@ use crate::service::policy::refuse_empty;
 const UNIT: &str = include_str!("../../../deploy/systemd/oncegate.service");
 const SYSCTLS: &str = include_str!("../../../deploy/sysctl/90-oncegate.conf");
 const MODULES: &str = include_str!("../../../deploy/sysctl/oncegate-bbr.conf");
+const RENEWAL: &str = include_str!("../../../deploy/certificate.sh");
 const INSTALLER: &str = include_str!("init/install.sh");
 
 /// Relative paths and their contents.
@@ -170,6 +171,8 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
 fn folders(args: &InitArgs, shared: &Files) -> Result<Files, CliError> {
     let mut files = certificates::issue(args.nodes.iter().map(|node| &node.addr))
         .map_err(|error| CliError::Message(format!("cannot issue a certificate: {error}")))?;
+    // A wheel or an npm package has no other way to bring the script.
+    files.push(("certificate.sh".to_owned(), RENEWAL.to_owned()));
     for id in 1..=args.nodes.len() {
         let directories = unit::directories(&data_dir(args, id), &writable(args));
         let own = [
@@ -300,7 +303,7 @@ fn policy(args: &InitArgs, key: Option<&str>) -> Result<(String, Option<String>)
 
 /// Writes a new file, readable by its owner only.
 fn write(path: &Path, text: &str) -> Result<(), CliError> {
-    let mode = if path.ends_with("install.sh") { 0o700 } else { 0o600 };
+    let mode = if path.extension().is_some_and(|it| it == "sh") { 0o700 } else { 0o600 };
     let create = || {
         path.parent().map(fs::create_dir_all).transpose()?;
         OpenOptions::new()

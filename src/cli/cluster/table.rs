@@ -4,7 +4,8 @@ use bytesize::ByteSize;
 use cluster::internal::EphemeralStorage;
 
 use crate::api::responses::{
-    BackupView, ClusterView, FeatureVersionView, NodeView, QuarantineView, ShardView,
+    BackupView, CertificateView, ClusterView, FeatureVersionView, NodeView, QuarantineView,
+    ShardView,
 };
 use crate::telemetry::text::printable;
 
@@ -24,6 +25,7 @@ pub(super) fn table(status: &ClusterView<'_>) -> String {
     lines.extend(status.healing.as_ref().map(super::healing::notice));
     lines.extend(status.storage.as_ref().map(super::storage::lines));
     lines.extend(status.nodes.iter().filter_map(storage_notice));
+    lines.extend(status.expiring_certificates.iter().map(certificate_notice));
     lines.extend(status.hold.as_ref().map(|reason| format!("NEW KEYS ARE REFUSED: {reason}\n")));
     lines.extend(status.backup.as_ref().map(backup_notice));
     let trusted = if status.clock.trusted { "trusted" } else { "NOT trusted" };
@@ -48,6 +50,11 @@ fn fault_notices(node: &NodeView<'_>) -> String {
         )
     });
     fault.chain(duplicates).collect()
+}
+
+fn certificate_notice(CertificateView { process, file, expires_at }: &CertificateView) -> String {
+    let line = format!("RENEW A CERTIFICATE: {file} of {process} is valid until {expires_at}");
+    printable(&line).into_owned() + "\n"
 }
 
 fn storage_notice(node: &NodeView<'_>) -> Option<String> {

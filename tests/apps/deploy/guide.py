@@ -98,7 +98,7 @@ def scenario():
     output = workstation.shell(install + done)
     assert output.count("created an empty store") == output.count("systemctl start") == 3, output
     # A renewed certificate must work beside the generated ones.
-    workstation.shell("deploy/certificate.sh node-3 node3.internal")
+    workstation.shell("./certificate.sh node-3 node3.internal")
     for file in ("node-3.pem", "node-3.key"):
         shutil.copyfile(file, nodes[2].path(f"/etc/oncegate/{file}"))
     for node in nodes:

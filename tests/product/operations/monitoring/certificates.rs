@@ -1,4 +1,4 @@
-//! Certificate expiry in the metrics and in `config check`.
+//! Certificate expiry in the metrics, the status, the log and `config check`.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
 use super::*;
 use crate::support::cluster::Setup;
-use crate::support::policy::policy;
+use crate::support::policy::{admin, policy};
 use crate::support::run;
 
 const FILES: [&str; 7] =
@@ -42,7 +42,8 @@ async fn reports(cluster: &Cluster, name: &str, expires: i64) -> bool {
 #[test]
 fn expiry_follows_the_certificates_in_use() {
     run(async {
-        let mut cluster = Setup::single(policy(&["a"], ""), ([127, 0, 0, 1], 9).into()).prepare();
+        let operators = policy(&["a"], &admin("ops", "operator"));
+        let mut cluster = Setup::single(operators, ([127, 0, 0, 1], 9).into()).prepare();
         let [old, ..] = FILES.map(|name| issue(&cluster, name, 2001));
         cluster.start_with_upstreams(0, SETTINGS);
         cluster.ready().await;
@@ -58,6 +59,14 @@ fn expiry_follows_the_certificates_in_use() {
             assert!(checked.contains(&warning(name)), "{checked}");
         }
 
+        let command = format!("cluster status --api {}", cluster.api(0));
+        let status_names = async |name: &str| {
+            let line = format!("/{name}.pem of node 1 is valid until 2001-01-01");
+            cluster.cli(&command).await.unwrap().contains(&line)
+        };
+        cluster.logged(0, "a certificate expires soon or has expired").await;
+        until("the status warns", async || status_names("leaf").await).await;
+
         // A certificate with the wrong key is not loaded.
         let new = issue(&cluster, "other", 4000);
         let file = |name: &str| cluster.folder.path().join(name);
@@ -69,6 +78,7 @@ fn expiry_follows_the_certificates_in_use() {
         for name in ["leaf", "clients", "upstream", "peer", "peer-ca"] {
             until(name, async || reports(&cluster, name, new).await).await;
         }
+        until("the warning ends", async || !status_names("leaf").await).await;
         assert!(reports(&cluster, "upstream-ca", old).await, "this file needs a restart");
         let checked = cluster.cli("config check 1.toml").await.unwrap();
         assert!(!checked.contains("certificate-expiry"), "{checked}");

@@ -79,6 +79,7 @@ export function clusterNotices(cluster) {
       ),
     unreachableNotices(cluster),
     cluster.lost_upstreams?.map(lostUpstreamNotice),
+    cluster.expiring_certificates?.map(certificateNotice),
     backupNotice(cluster),
     cluster.nodes.filter((node) => node.ephemeral_storage).map(storageNotice),
     cluster.nodes.flatMap(duplicateNotices),
@@ -122,6 +123,12 @@ function unreachableNotices(cluster) {
     const lost = nodes.filter((node) => isLost(node) && !cluster.healing?.dead.includes(node.id));
     return lost.map(({ id }) => notice("warn", `Node ${id} in ${region} is unreachable.`));
   });
+}
+
+/** @param {CertificateView} certificate */
+function certificateNotice({ process, file, expires_at: expiry }) {
+  const title = h("strong", {}, `Renew a certificate of ${process}. `);
+  return notice("warn", title, code(file), ` is valid until ${utc(expiry, "s")}.`);
 }
 
 /** @param {NodeView} node */
