@@ -6,7 +6,8 @@
 #   --dir DIR       where configuration, data and logs go             [.oncegate/cluster]
 #   --upstream URL  the API behind the gateways, or its replicas with commas; none: the claims API only.
 #                   {region} stands for a node's region, from 1, as in http://127.0.0.1:300{region}
-#   --health-check PATH  where the gateways check that API
+#   --health-check PATH  where the gateways check that API, with a timeout of one second
+#   --backup-replica  gives each region the next region's API as its upstream_backup
 #   --balancer nginx|haproxy  puts that load balancer in each of three regions, on PORT + 801 and on, and a global HAProxy on
 #                   PORT + 800. The nodes then serve TLS, with the certificate authority DIR/tls/ca.pem
 #   --port PORT     the nodes use PORT + 1 and on, + 101 and on, and + 201 and on   [7100]
@@ -29,7 +30,7 @@ set -euo pipefail
 
 here=$(cd "$(dirname "$0")/.." && pwd)
 dir=.oncegate/cluster upstream='' port=7100 policy='' shards=16 clocks='' disks='' netns='' nodes='' regions=3 delay='' round_trips=''
-balancer='' health_check=''
+balancer='' health_check='' backup_replica=''
 [[ ${1-} != --dir ]] || { dir=$2 && shift 2; }
 if (($# == 0)) && [[ -s $dir/options ]]; then
     while IFS= read -r option; do set -- "$@" "$option"; done <"$dir/options"
@@ -39,6 +40,7 @@ while (($#)); do
     --dir) dir=$2 && shift 2 ;;
     --upstream) upstream=$2 && shift 2 ;;
     --health-check) health_check=$2 && shift 2 ;;
+    --backup-replica) backup_replica=yes && shift ;;
     --balancer) balancer=$2 && shift 2 ;;
     --port) port=$2 && shift 2 ;;
     --policy) policy=$2 && shift 2 ;;
@@ -50,7 +52,7 @@ while (($#)); do
     --clocks) clocks=yes && shift ;;
     --disks) disks=yes && shift ;;
     --netns) netns=yes && shift ;;
-    *) sed -n '2,27p' "$0" | cut -c3- >&2 && exit 2 ;;
+    *) sed -n '2,28p' "$0" | cut -c3- >&2 && exit 2 ;;
     esac
 done
 [[ ${nodes:-3} == [135] && $regions == [1-5] ]] || { echo "--nodes is 1, 3 or 5, and --regions 1 to 5" >&2 && exit 2; }
@@ -68,13 +70,17 @@ fi
 mkdir -p "$dir"
 dir=$(cd "$dir" && pwd)
 # A cluster that comes back has the nodes and regions that it was begun with.
+if [[ -n $backup_replica && ($upstream != *'{region}'* || $regions == 1) ]]; then
+    echo "--backup-replica needs several regions, and {region} in --upstream" >&2 && exit 2
+fi
 if [[ -n $balancer && (-z $upstream || -n $netns || $regions != 3 || $nodes == 1) ]]; then
     echo "--balancer needs --upstream and nodes in three regions, and does not go with --netns" >&2 && exit 2
 fi
 [[ -s $dir/nodes ]] || echo "${nodes:-3} $regions" >"$dir/nodes"
 read -r nodes regions <"$dir/nodes"
 printf '%s\n' --upstream "$upstream" --port "$port" --policy "${policy:+$(realpath "$policy")}" --shards "$shards" \
-    --delay "$delay" --round-trips "$round_trips" --health-check "$health_check" --balancer "$balancer" >"$dir/options"
+    --delay "$delay" --round-trips "$round_trips" --health-check "$health_check" --balancer "$balancer" \
+    ${backup_replica:+--backup-replica} >"$dir/options"
 names=(eu-west us-east ap-south sa-east af-south)
 region() { echo "${names[($1 - 1) % regions]}"; }
 
@@ -225,7 +231,8 @@ listen = "$(address $node):$((port + 200 + node))"
 upstream = $own_upstreams
 $tls
 END
-        [[ -z $health_check ]] || echo "health_check = { path = \"$health_check\" }" >>"$dir/$node.toml"
+        [[ -z $health_check ]] || echo "health_check = { path = \"$health_check\", timeout = \"1s\" }" >>"$dir/$node.toml"
+        [[ -z $backup_replica ]] || echo "upstream_backup = ${upstreams//\{region\}/$((node % regions + 1))}" >>"$dir/$node.toml"
     fi
     [[ ! -s $dir/encryption.key ]] || printf '\n[encryption]\nkey_file = "encryption.key"\n' >>"$dir/$node.toml"
     # The process is started directly, so that its number is the node's own and signals reach it.

@@ -282,6 +282,7 @@ fn print_record(listed: &AdminRecord<'_>, shows_every_state: bool) {
             ("gateway", json!(details.gateway)),
             ("node", json!(details.gateway_node)),
             ("region", json!(details.gateway_region)),
+            ("gateway-unreachable", json!(details.gateway_unreachable.then_some(true))),
             ("log-id", json!(Some(&named.log_id).filter(|it| !it.is_empty()))),
         ]),
         listed.progress.as_ref().filter(|it| it.can_resume).map_or_else(String::new, |it| {

@@ -21,10 +21,13 @@ export function authEndpointNotice({ auth_endpoint: { failed = 0 } = {} }) {
 /** @param {LostUpstreamView} lost */
 export function lostUpstreamNotice({ process, region, service, uses_backup: usesBackup }) {
   const gateway = region ? `${process} in ${region}` : process;
-  const title = h("strong", {}, `${service ? `Service ${service}` : "The API"} is lost. `);
-  return usesBackup
-    ? notice("warn", title, `Requests through ${gateway} go to its backup replicas.`)
-    : notice("bad", title, `No replica works for ${gateway}.`);
+  const name = service ? `Service ${service}` : "The API";
+  if (usesBackup) {
+    const title = h("strong", {}, `${name} is served by its backup. `);
+    return notice("warn", title, `No ordinary replica works for ${gateway}.`);
+  }
+  const title = h("strong", {}, `${name} is unreachable. `);
+  return notice("bad", title, `No replica works for ${gateway}.`);
 }
 
 /** @param {UpstreamStats} upstream */
