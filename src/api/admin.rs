@@ -128,7 +128,7 @@ pub(crate) mod requests {
 /// The CLI also calls earlier releases, so a new field is an `Option` or has `#[serde(default)]`.
 pub(crate) mod responses {
     pub(crate) use super::accept_database::AcceptDatabaseResponse;
-    pub(crate) use super::advice::{AdviceList, AdviceView};
+    pub(crate) use super::advice::{AdviceList, AdviceView, RouteView};
     pub(crate) use super::audit::AuditEntry;
     pub(crate) use super::backup::BackupView;
     pub(crate) use super::certificates::CertificateView;

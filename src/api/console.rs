@@ -42,6 +42,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/advice.js",
     "pages/audit.js",
     "pages/cluster.js",
+    "pages/manual.js",
     "pages/operations.js",
     "pages/overview.js",
     "pages/queue.js",
@@ -57,6 +58,11 @@ const FILES: &[(&str, &str)] = embed![
     "upstreams.js",
 ];
 
+/// The pages of the manual to which the console links. They belong to this release, and need no
+/// network.
+const MANUAL: &[(&str, &str)] =
+    &[("docs/guides/advice.md", include_str!("../../docs/guides/advice.md"))];
+
 pub(super) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route("/console", get(serve))
@@ -67,13 +73,14 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
 async fn serve(uri: Uri) -> Result<Response, Problem> {
     let name = uri.path().strip_prefix("/console/").filter(|name| !name.is_empty());
     let name = name.unwrap_or("index.html");
-    let Some((_, content)) = FILES.iter().find(|(file, _)| *file == name) else {
+    let Some((_, content)) = FILES.iter().chain(MANUAL).find(|(file, _)| *file == name) else {
         return Err(Problem::new(Code::NotFound, "the console has no such file; open /console"));
     };
     let media_type = match name.rsplit('.').next() {
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
         Some("svg") => "image/svg+xml",
+        Some("md") => "text/plain; charset=utf-8",
         _ => "text/html; charset=utf-8",
     };
     let headers = [

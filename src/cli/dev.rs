@@ -1,6 +1,7 @@
 //! `oncegate dev`: a whole durable cluster in one process.
 
 mod data_dir;
+mod report;
 pub(crate) mod sample_api;
 mod settings;
 pub(super) mod temporary;
@@ -114,7 +115,7 @@ pub(super) fn run(args: DevArgs) -> Result<(), CliError> {
     let ports = Ports::bind(&args)?;
     let _traces = args.log.install(LogFormat::Text, Level::ERROR)?;
     if args.log.allows_text_warnings() {
-        ledger::print_with(super::policy::advice::announce);
+        ledger::print_with(report::announce);
     }
     http_runtime(options().resources.http_threads(ports.nodes.len()))?
         .block_on(serve(args, first, ports, &policy))
@@ -212,7 +213,16 @@ async fn serve(
         own_policy: args.policy.is_some(),
         token_file: token.as_ref().map(|(file, _)| file.as_path()),
     });
-    Ok(run_until_stopped(nodes, Some(front), edge, signals).await?)
+
+    let reported = args.log.allows_text_warnings().then(|| front.policy.clone());
+    if let Some(policy) = &reported {
+        tokio::spawn(report::follow(policy.clone()));
+    }
+    let stopped = run_until_stopped(nodes, Some(front), edge, signals).await;
+    if let Some(policy) = &reported {
+        report::finish(policy);
+    }
+    Ok(stopped?)
 }
 
 /// Brings a node's metadata up to date, and returns the version of its policy.

@@ -47,8 +47,10 @@ enum PolicyCommand {
     #[command(after_help = "Example:\n  \
         oncegate policy explain policy.toml POST /orders -H 'Idempotency-Key: 1'")]
     Explain(explain::ExplainArgs),
-    /// Show where the active policy does not fit the traffic, and the lines that cure it
-    #[command(after_help = "Example:\n  oncegate policy advice --token-file .oncegate/admin.token")]
+    /// Show what happened to each route's requests, and the cures for what failed
+    #[command(after_help = "Examples:\n  \
+        oncegate policy advice --token-file .oncegate/admin.token\n  \
+        ONCEGATE_TOKEN=... oncegate policy advice policy.toml --diff | patch policy.toml")]
     Advice(advice::AdviceArgs),
     /// Validate a policy and, unless --offline, show what it would change
     #[command(after_help = "Examples:\n  \

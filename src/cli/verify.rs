@@ -192,6 +192,7 @@ async fn verify(
 ) -> Result<(), CliError> {
     let (policy, text) = args.request.load_policy()?;
     let template = Template::new(args, &policy).await?;
+    report.has_expiry = template.settings.expiry.covers_requests();
     let tls = args.tls.tls(&args.upstream)?;
     let api = Server {
         option: "--upstream".to_owned(),

@@ -10,6 +10,8 @@ mod body;
 mod head;
 mod misspelled;
 
+use std::borrow::Borrow;
+
 use http::HeaderMap;
 use http::request::Parts;
 
@@ -77,6 +79,8 @@ pub(crate) struct Pass {
     pub(crate) reason: Reason,
     has_ignored_header: bool,
     has_unreadable_key: bool,
+    /// Whether the report by route has it.
+    is_counted: bool,
 }
 
 /// Why the active policy does not protect a request.
@@ -137,6 +141,7 @@ fn check<C: Clone>(request: &Routed<'_>, facts: &Facts<C>) -> Result<Decision<C>
                     reason,
                     has_ignored_header: request.ignores_header(reason),
                     has_unreadable_key: unread.is_some(),
+                    is_counted: Advisor::counts(&head.method),
                 }));
             }
             Some(true) => {}
@@ -216,23 +221,51 @@ impl Pass {
         self.has_ignored_header || self.has_unreadable_key
     }
 
-    pub(super) fn count(
+    pub(super) fn count<A: Borrow<Advisor>>(
         self,
         headers: &HeaderMap,
         operation: &OperationSettings,
         traffic: &OperationTraffic,
-        advisor: impl FnOnce() -> Advisor,
+        advisor: impl FnOnce() -> A,
     ) {
         traffic.count_passed(self.has_ignored_header, self.has_unreadable_key);
 
-        let Some(symptom) = self.symptom(headers, operation) else { return };
-        if matches!(symptom, Symptom::MisspelledKey { .. }) && !self.ignores_key() {
+        let symptom = self.symptom(headers, operation);
+        if matches!(symptom, Some(Symptom::MisspelledKey { .. })) && !self.ignores_key() {
             traffic.misspelled_keys.increment(1);
         }
-        advisor().note(symptom, 0);
+
+        // Shadow mode counts a request once it knows what enforcement would do.
+        if (self.is_counted && self.reason != Reason::Observed) || symptom.is_some() {
+            self.show(advisor().borrow(), symptom, headers, operation);
+        }
     }
 
-    /// What shows that the client expects protection, unless the policy withholds it on purpose.
+    /// Adds the request and its [symptom](Self::symptom) to the report by route.
+    pub(super) fn show(
+        self,
+        advisor: &Advisor,
+        symptom: Option<Symptom>,
+        headers: &HeaderMap,
+        operation: &OperationSettings,
+    ) {
+        advisor.passed(self.ignores_key(), self.is_exposed(operation));
+        if let Some(symptom) = symptom {
+            advisor.note_unprotected(symptom, headers);
+        }
+    }
+
+    /// Whether a retry would run again, although neither HTTP nor the policy says that it may.
+    pub(super) fn is_exposed(self, operation: &OperationSettings) -> bool {
+        match self.reason {
+            Reason::Method => self.has_ignored_header,
+            Reason::Route => !operation.is_exempt,
+            Reason::Keyless | Reason::Unprotectable => true,
+            Reason::Observed | Reason::Harmless => false,
+        }
+    }
+
+    /// What shows that the request needs protection, unless the policy withholds it on purpose.
     pub(super) fn symptom(
         self,
         headers: &HeaderMap,
@@ -240,10 +273,10 @@ impl Pass {
     ) -> Option<Symptom> {
         match self.reason {
             Reason::Method if self.has_ignored_header => Some(Symptom::IgnoredKey),
-            Reason::Keyless => {
-                let header = misspelled_key(headers, operation)?.to_string();
-                Some(Symptom::MisspelledKey { header })
-            }
+            Reason::Keyless => match misspelled_key(headers, operation) {
+                Some(header) => Some(Symptom::MisspelledKey { header: header.to_string() }),
+                None => operation.money.then_some(Symptom::KeylessPayment),
+            },
             _ => None,
         }
     }

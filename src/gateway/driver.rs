@@ -501,6 +501,7 @@ impl Driver {
 
     fn on_exchange_event(&mut self, progress: ExchangeEvent) -> Input {
         let is_streaming = self.stream().is_some() && self.client.is_some();
+        self.job.watch.count(&progress, &self.job.claim, &self.job.input);
         self.job.watch.on_event(&progress, &self.job.store_policy, is_streaming);
         (self.exchange, self.frozen) = (Exchange::Idle, None);
         Input::Attempt(Event::Upstream(match progress {

@@ -16,6 +16,7 @@
 //!
 //! Stages 8 to 11 run in their own task, so a client that disconnects does not cancel them.
 
+use std::borrow::Cow;
 use std::mem::take;
 use std::sync::Arc;
 
@@ -198,7 +199,11 @@ impl Gateway {
             return route.recipient().deliver(operation.render_problem(problem)).await;
         }
         let traffic = self.shared.traffic.of(&operation.name);
-        pass.count(&head.headers, operation, traffic, || self.advisor(matched, &head));
+        let exposed = pass.is_exposed(operation).then(|| self.advisor(matched, &head));
+        pass.count(&head.headers, operation, traffic, || match &exposed {
+            Some(advisor) => Cow::Borrowed(advisor),
+            None => Cow::Owned(self.advisor(matched, &head)),
+        });
         let (body, watch) = match pass.reason {
             Reason::Observed => shadow::observe(self, &head, body, matched),
             _ => (body, None),
@@ -211,6 +216,9 @@ impl Gateway {
             passthrough::pass(upstream, head, body, &caller, style, ignored, watch).await;
         if has_observed_key {
             shadow::mark_redirect(&mut response);
+        }
+        if let Some(advisor) = exposed {
+            advisor.answered_unprotected(response.status().as_u16());
         }
         let is_own_error = response.extensions().get::<Code>().is_some();
         if operation.money && !is_own_error {
@@ -233,6 +241,9 @@ impl Gateway {
         let encodings = operation.compress.then(|| AcceptedEncodings::of(&head.headers));
         let recipient = route.recipient().connected(&head, headers::response_headers);
         let advisor = self.advisor(route.matched, &head);
+        if !retry::is_retry(&head.extensions) {
+            advisor.received(&head.headers);
+        }
         let length = declared_length(&head.headers);
         let step = match admitted {
             Ok(identity) => {
@@ -250,6 +261,9 @@ impl Gateway {
             Err(problem) => Err(problem),
         };
         let mut next = served.unwrap_or_else(|it| Handled::Respond(operation.render_problem(it)));
+        if let Handled::Respond(response) = &next {
+            advisor.answered(response);
+        }
         let response = next.response_mut();
         if response.extensions().get() == Some(&Code::BodyTooLarge) {
             advisor.too_large(length, self.shared.settings.max_request_body.as_u64());

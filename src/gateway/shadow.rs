@@ -165,14 +165,25 @@ impl<'a> Observer<'a> {
         }
         let (verdict, granted) = evaluation.unwrap_or_else(|problem| (Verdict::of(&problem), None));
         verdict.count(&self.route, self.head);
+        if matches!(verdict, Verdict::New | Verdict::Replay | Verdict::Refused(_)) {
+            self.advisor.received(&self.head.headers);
+        }
+        if let Verdict::Refused(code) = verdict {
+            self.advisor.failed(code);
+        }
         let Some(Granted { store, name, grant, policy }) = granted else { return };
         let (operation, started) = (self.route.settings, self.body.ended);
         drop(self.body);
         let takes_over = matches!(operation.record_policy().on_unknown, OnUnknown::Takeover { .. });
         let path = self.head.uri.path();
-        let request =
-            SentRequest { policy: &policy, operation, advisor: &self.advisor, path, started };
-        let command = match predict(reported, request).await {
+        let advisor = &self.advisor;
+        let headers = &self.head.headers;
+        let request = SentRequest { policy: &policy, operation, advisor, path, headers, started };
+        let prediction = predict(reported, request).await;
+        if matches!(prediction, Prediction::Unknown) {
+            advisor.lost();
+        }
+        let command = match prediction {
             Prediction::Stored(response) => Command::Complete { name, grant, response },
             Prediction::Unknown if !takes_over => {
                 Command::Complete { name, grant, response: marker(UNKNOWN) }
@@ -214,9 +225,8 @@ impl<'a> Observer<'a> {
                     return self.protect(&caller, is_former).await;
                 }
                 Decision::Pass(pass) => {
-                    if let Some(symptom) = pass.symptom(&head.headers, route.settings) {
-                        self.advisor.note(symptom, 0);
-                    }
+                    let symptom = pass.symptom(&head.headers, route.settings);
+                    pass.show(&self.advisor, symptom, &head.headers, route.settings);
                     let is_twin = pass.reason != Reason::Harmless && self.has_twin().await?;
                     return Ok((
                         if is_twin { Verdict::KeylessTwin } else { Verdict::Keyless },
@@ -260,7 +270,15 @@ impl<'a> Observer<'a> {
             offload::run(input.bytes(), move || advisor.reused(&input, &stored)).await;
         }
         let Outcome::Granted { grant, .. } = decided.outcome else {
-            return Ok((Verdict::by(decided, operation.replay), None));
+            let status = match &decided.outcome {
+                Outcome::Replay(replay) => Some(replay.response.status),
+                _ => None,
+            };
+            let verdict = Verdict::by(decided, operation.replay);
+            if let (Verdict::Replay, Some(status)) = (verdict, status) {
+                self.advisor.replayed(status);
+            }
+            return Ok((verdict, None));
         };
         self.advisor.granted(&prepared.input);
         let memory = self.gateway.shared.resources.memory.clone();

@@ -36,7 +36,7 @@ impl HostedGateway {
     /// Stops the listeners through `edge`, and waits up to `finish_within` for open requests.
     /// Returns the gateway's port if it should stay open until the process exits.
     pub(super) async fn drain(self, edge: &Stopper) -> Option<TcpListener> {
-        let Self { client, gateway, mut served, finish_within, socket, event_streams } = self;
+        let Self { client, gateway, mut served, finish_within, socket, event_streams, .. } = self;
         let gateway = gateway.borrow().clone().map(|(gateway, _)| gateway);
         let began = Instant::now();
         let deadline = began + finish_within;

@@ -47,7 +47,7 @@ const ACCEPT_QUEUE: u32 = 4096;
 type PolicyVersion = watch::Receiver<u64>;
 
 /// The policy that the API serves, once it has one.
-pub(super) type LoadedPolicy = watch::Receiver<Option<Arc<Policy>>>;
+pub(crate) type LoadedPolicy = watch::Receiver<Option<Arc<Policy>>>;
 
 /// A node and its control thread. Its shards run on engine threads, its API on HTTP threads.
 pub(crate) struct HostedNode {
@@ -226,6 +226,7 @@ impl HostedNode {
 
 /// A running gateway.
 pub(crate) struct HostedGateway {
+    pub(crate) policy: LoadedPolicy,
     /// The gateway for the latest policy, or `None` until one is loaded.
     pub(super) gateway: watch::Receiver<gateway::background::Active>,
     pub(super) client: Client,
@@ -311,6 +312,7 @@ impl HostedGateway {
             move || public_health::takes_traffic(&backend, &active)
         };
         tokio::spawn(service_checks::run(client.clone(), checked, takes_traffic, edge.clone()));
+        let policy = active.clone();
         let (sender, gateway) = watch::channel(None);
         tokio::spawn(gateway::background::run(gateway.clone(), edge.clone()));
         let served = tokio::spawn(async move {
@@ -331,7 +333,7 @@ impl HostedGateway {
                 serves.send_replace(true);
             }
         }));
-        Ok(Self { gateway, client, served, finish_within, socket, event_streams })
+        Ok(Self { gateway, policy, client, served, finish_within, socket, event_streams })
     }
 
     /// Waits until the first policy is loaded, or the backend stops.

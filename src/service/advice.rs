@@ -1,10 +1,12 @@
-//! Notices where a policy does not fit its traffic, and says how to cure that.
+//! Reports what has happened to each route's requests, and adds a cure where one is known.
 //!
 //! | Step | Where |
 //! |---|---|
-//! | An entry point shows an [`Advisor`] what has happened, which may be a [`Symptom`] | `advisor` |
-//! | The process counts it by route, and shares the counts in its statistics | `site`, `ledger` |
-//! | A reader looks it up under the active policy, and gets an [`Entry`] | `catalogue` |
+//! | An entry point shows an [`Advisor`] what has happened | `advisor`; for workers, `jobs` |
+//! | The process counts every write by route | `site`, `counts`, `routes` |
+//! | It also counts each [`Symptom`], and shares all counts in its statistics | `ledger` |
+//! | A reader asks which of a route's counts need attention | `findings` |
+//! | It looks each symptom up under the active policy, and gets an [`Entry`] | `catalogue` |
 //!
 //! Some symptoms show only when `verify` compares the gateway with the API alone. Their entries are
 //! in [`probed`]. Nothing here has any effect on how a request is handled.
@@ -18,14 +20,22 @@ mod advisor;
 mod callers;
 mod catalogue;
 mod conditions;
+mod cookies;
+pub(crate) mod counts;
+mod findings;
 pub(crate) mod headers;
+mod jobs;
 pub(crate) mod ledger;
 mod lines;
 pub(crate) mod probed;
 mod references;
+mod repeats;
+mod responses;
+mod routes;
 mod secrets;
 mod separation;
 mod site;
+mod storage;
 mod symptom;
 #[cfg(test)]
 mod tests;
@@ -35,12 +45,14 @@ use utoipa::ToSchema;
 
 pub(crate) use self::advisor::{Advisor, declared_length, is_json_rpc};
 pub(crate) use self::catalogue::ignored_key;
+pub(crate) use self::findings::Finding;
+pub(crate) use self::jobs::JobCounter;
 pub(crate) use self::site::Site;
 pub(crate) use self::symptom::Symptom;
 use crate::config::{OperationSettings, Policy};
 
 /// One piece of advice.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AdviceEntry)]
 pub(crate) struct Entry {
     /// What was seen.
@@ -53,6 +65,9 @@ pub(crate) struct Entry {
     pub(crate) lines: Option<String>,
     /// When the remedy is safe.
     pub(crate) condition: String,
+    /// Shell commands that free the keys which the symptom has left stuck.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) commands: Option<String>,
 }
 
 /// The route that an entry is written for, and its present settings.
@@ -64,7 +79,7 @@ pub(crate) struct Subject<'a> {
 }
 
 impl Entry {
-    /// Everything but the lines.
+    /// Everything but the lines and the commands.
     pub(crate) fn paragraph(&self) -> String {
         format!("{} {} {} {}", self.symptom, self.cost, self.remedy, self.condition)
     }

@@ -22,6 +22,7 @@ use crate::api::{Api, json, metrics};
 use crate::config::{OperationSettings, ReplayMode, duration_text};
 use crate::net::offload;
 use crate::problem::Problem;
+use crate::service::advice::JobCounter;
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::journal::{Proof, note_grant, wire};
@@ -42,6 +43,7 @@ pub(super) struct ClaimRequest {
     replay: ReplayMode,
     /// The status of `outcome-indeterminate`.
     indeterminate: StatusCode,
+    counter: JobCounter,
 }
 
 /// A claim that was not rejected.
@@ -95,7 +97,7 @@ pub(super) async fn decide(
     started: Instant,
     deadline: Instant,
 ) -> Result<Claimed, Problem> {
-    let ClaimRequest { prepared, store, operation, replay, indeterminate } = request;
+    let ClaimRequest { prepared, store, operation, replay, indeterminate, counter } = request;
     let PreparedClaim { claim, input } = prepared;
     let (lease, mut pending) = (claim.lease, PendingClaim::new(&store, claim));
     let traffic = api.traffic.of(&operation);
@@ -103,6 +105,14 @@ pub(super) async fn decide(
     let decided = decided.map_err(|problem| traffic.failed(problem))?;
     metrics::decided(started.elapsed());
     let now = decided.basis.time;
+    let replayed_status = match &decided.outcome {
+        Outcome::Replay(retry) => Some(retry.response.status),
+        _ => None,
+    };
+    // A claim that describes a request shares its keys with the gateway on purpose.
+    if decided.outcome == Outcome::OtherOperation && input.request().is_none() {
+        counter.collided(&api.policy);
+    }
     let claimed = match decided.outcome {
         Outcome::Granted { grant, attempt_no, lease_until, journal, .. } => {
             metrics::granted();
@@ -138,6 +148,7 @@ pub(super) async fn decide(
         }
         _ => Err(outcome::refused(&decided, indeterminate)),
     };
+    counter.claimed(claimed.as_ref().map(|_| replayed_status).map_err(Problem::code));
     claimed.map_err(|problem| traffic.failed(problem))
 }
 
@@ -180,6 +191,7 @@ pub(super) async fn prepare(api: &Api, call: Call) -> Result<ClaimRequest, Probl
             operation: operation.name.clone(),
             replay,
             indeterminate,
+            counter: JobCounter::of(&route),
         })
     })
     .await

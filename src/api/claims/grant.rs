@@ -25,6 +25,7 @@ use crate::api::extract;
 use crate::config::{OperationSettings, Policy, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
+use crate::service::advice::JobCounter;
 use crate::service::backend::Store;
 use crate::service::journal::{ResumingOperation, reported, wire};
 use crate::service::naming::{self, Located};
@@ -92,6 +93,7 @@ pub(super) async fn commit(api: &Api, call: Call) -> Result<StateResponse<'stati
     match &decided.outcome {
         Outcome::Completed => {
             api.traffic.of(&target.matched.settings.name).count_stored(status);
+            JobCounter::of(&target.matched).completed(status);
             api.lease_stats.completed(&grant.token);
             Ok(StateResponse { state: "completed" })
         }

@@ -104,6 +104,12 @@ async fn serve_claim(api: Arc<Api>, call: Call, routing: Routing) -> Result<Resp
         Ok(response) => return Ok(response),
         Err(problem) => api.traffic.of(&route.settings.name).failed(problem),
     };
+    // The call is served again under the newer policy.
+    if problem.code() != Code::ConfigMismatch {
+        let advisor = Advisor::new(&api.policy, &route, &incoming.head);
+        advisor.received(&incoming.head.headers);
+        advisor.failed(problem.code());
+    }
     let audience = Audience::of(&incoming.head.headers);
     let response = audience.adapt(route.settings.render_problem(problem.clone()));
     let mut response = Recipient::new(route.settings.protocol, rpc_call).deliver(response).await;
@@ -186,7 +192,9 @@ async fn decide(
         }
         Outcome::Granted { grant, generation, attempt_no, lease_until, journal } => {
             host::yield_to(rival.filter(|_| attempt_no == 1), call).await?;
-            advisor().granted(&input);
+            let advisor = advisor();
+            advisor.received(sent);
+            advisor.granted(&input);
             api.lease_stats.granted(grant.token, &operation.name, lease);
             let headers = forwarding.headers(sent, grant.fence, generation, attempt_no);
             let journal = match journal {
@@ -199,6 +207,9 @@ async fn decide(
         Outcome::Spent { grant } => (grant, 1, Millis::ZERO, HeaderMap::new(), None),
         Outcome::Replay(replay) => {
             let response = embedded::replay(operation, *replay, now, &api.traffic);
+            let advisor = advisor();
+            advisor.received(sent);
+            advisor.answered(&response);
             let response = Recipient::new(operation.protocol, rpc_call).deliver(response).await;
             let mut response = Audience::of(sent).adapt(response);
             operation.echo.set_defaults(response.headers_mut());
@@ -303,15 +314,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     let command = finished.command(&api.backend, api.memory.clone());
     let decided = grant::submit(&api, &api.backend, command, call.deadline).await?;
     api.lease_stats.completed(&grant.token);
-    if let (Outcome::Completed, Some((head, body))) = (&decided.outcome, &finished.response)
-        && let Some(advisor) = Advisor::of_operation(&api.policy, &finished.route)
-    {
-        let buffered = body.as_ref().map(|body| body.len() as u64);
-        advisor.stored(head, buffered.or_else(|| declared_length(&head.headers)));
-        if let Some(body) = body {
-            advisor.stored_body(head, body);
-        }
-    }
+    advise_on(&api, &finished, &decided.outcome);
     let added = added.parse().unwrap_or_default();
     let added = match (&finished.progress, relay.absence()) {
         (Some(Progress::Missed(Miss::Absent)), Some(marker)) => {
@@ -332,6 +335,22 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
             echo.set_defaults(response.headers_mut());
             respond(&api, recipient.deliver(response).await, added).await
         }
+    }
+}
+
+fn advise_on(api: &Api, finished: &Finished<'_>, outcome: &Outcome) {
+    let Some(advisor) = Advisor::of_operation(&api.policy, &finished.route) else { return };
+    match (outcome, &finished.response) {
+        (Outcome::Completed, Some((head, body))) => {
+            advisor.completed(head, body.as_deref(), None);
+            let buffered = body.as_ref().map(|body| body.len() as u64);
+            advisor.stored(head, buffered.or_else(|| declared_length(&head.headers)));
+            if let Some(body) = body {
+                advisor.stored_body(head, body);
+            }
+        }
+        (Outcome::Unknown { .. }, _) => advisor.lost(),
+        _ => {}
     }
 }
 

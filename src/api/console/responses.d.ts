@@ -19,6 +19,7 @@ type AdminRecord = RecordIdentity & RecordView & DetailsView & {
 };
 
 type AdviceEntry = {
+  commands?: string | null;
   condition: string;
   cost: string;
   lines?: string | null;
@@ -28,12 +29,15 @@ type AdviceEntry = {
 
 type AdviceList = {
   advice: Array<AdviceView>;
+  routes?: Array<RouteView> | null;
+  uncounted_processes?: number;
 };
 
 type AdviceView = AdviceEntry & {
   code: string;
   count: number;
   last_seen_at: string;
+  manual?: string;
   route: string;
 };
 
@@ -523,6 +527,30 @@ type RoundTripView = {
   from: string;
   round_trip_ms?: number | null;
   to: string;
+};
+
+type RouteFinding = {
+  code: string;
+  meaning: string;
+  seen: string;
+};
+
+type RouteView = {
+  executions: number;
+  findings: Array<RouteFinding>;
+  keyed: number;
+  last_seen_at?: string | null;
+  money: boolean;
+  name?: string | null;
+  needs_attention: boolean;
+  omitted_headers: Array<string>;
+  refusals: Record<string, number>;
+  replays: number;
+  requests: number;
+  route: string;
+  shadow: boolean;
+  stored_errors: Record<string, number>;
+  usual_status?: number | null;
 };
 
 type ScopeTerms = {

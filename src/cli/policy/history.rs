@@ -67,7 +67,7 @@ pub(super) struct RollbackArgs {
     reason: ReasonArgs,
 }
 
-fn fetch(api: &ApiArgs, version: Option<u64>) -> Result<Value, CliError> {
+pub(super) fn fetch(api: &ApiArgs, version: Option<u64>) -> Result<Value, CliError> {
     let query = version.map(|version| ("version".to_owned(), version.to_string().into()));
     api.get_within(PATH, &query.into_iter().collect(), SHOW_TIMEOUT)
 }

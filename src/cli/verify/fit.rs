@@ -27,7 +27,7 @@ impl Rig<'_> {
         let all = Ledger::local().advice(&self.cluster.policy);
         for Advice { symptom, entry, .. } in all {
             let name = format!("advice {}", symptom.code());
-            if wanted(&symptom) && !report.has(&name) {
+            if wanted(&symptom) && !has_own_check(&symptom) && !report.has(&name) {
                 let line = Line::new(Verdict::Misfit);
                 let is_lost_stream = lacks_replay && symptom == Symptom::BufferedStream;
                 let line =
@@ -49,6 +49,12 @@ impl Rig<'_> {
             Advisor::new(policy, &route, &head).too_large(Some(bytes), REQUEST_BODY_MAX.as_u64());
         }
     }
+}
+
+/// The scenarios cause these on purpose, and judge them by more than the gateway can see.
+fn has_own_check(symptom: &Symptom) -> bool {
+    use Symptom::{KeylessPayment, LostCookie, OtherCredential, Unrouted};
+    matches!(symptom, KeylessPayment | LostCookie { .. } | OtherCredential | Unrouted)
 }
 
 /// Without a count, a 2xx is taken for an effect. Many APIs report their errors that way too.

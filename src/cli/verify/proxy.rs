@@ -56,7 +56,7 @@ impl Session<'_> {
         let line = match (is_repeated, is_freed) {
             (true, _) => Line::new(Verdict::Twice).fail_with(probed::undeclared_proxy()),
             (false, true) => Line::new(Verdict::Once).warn_with(probed::undeclared_proxy()),
-            (false, false) if trace.waits => self.clean.blocked_line(),
+            (false, false) if trace.waits => Line::new(Verdict::Waits),
             (false, false) => Line::new(Verdict::Once),
         };
         self.report.add(&name, line.moved(&trace.moved));

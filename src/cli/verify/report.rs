@@ -31,13 +31,15 @@ pub(super) enum Verdict {
     Twice,
     Lost,
     Waits,
+    /// The key is blocked, but nobody needs to act on it.
+    Expires,
     /// The gateway has advice for the policy.
     Misfit,
     Unchecked,
 }
 
 impl Verdict {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Once,
         Self::Refused,
         Self::Delivered,
@@ -48,6 +50,7 @@ impl Verdict {
         Self::Twice,
         Self::Lost,
         Self::Waits,
+        Self::Expires,
         Self::Misfit,
         Self::Unchecked,
     ];
@@ -64,6 +67,7 @@ impl Verdict {
             Self::Twice => "ran twice",
             Self::Lost => "lost an effect",
             Self::Waits => "would wait for an operator",
+            Self::Expires => "would be blocked until its key expires",
             Self::Misfit => "did not fit the policy",
             Self::Unchecked => "not checked",
         }
@@ -156,6 +160,8 @@ pub(super) struct Report {
     is_json: bool,
     is_strict: bool,
     has_counts: bool,
+    /// Whether the operation's blocked keys expire by themselves.
+    pub(super) has_expiry: bool,
     began: Instant,
     clean: Value,
     lines: Vec<Line>,
@@ -168,6 +174,7 @@ impl Report {
             is_json: args.json,
             is_strict: args.strict || args.run.is_some(),
             has_counts: !args.counts.is_empty(),
+            has_expiry: false,
             began: Instant::now(),
             clean: Value::Null,
             lines: Vec::new(),
@@ -211,6 +218,9 @@ impl Report {
 
     /// Each advice is printed once, under the first line that has it.
     pub(super) fn add(&mut self, name: &str, mut line: Line) {
+        if line.verdict == Verdict::Waits && self.has_expiry {
+            line.verdict = Verdict::Expires;
+        }
         line.failed |= self.is_strict && line.fails_if_strict;
         for gap in std::mem::take(&mut line.gaps) {
             if line.failed {

@@ -78,16 +78,6 @@ impl Baseline {
             || matches!(self.settings.on_unknown, OnUnknown::Takeover { .. })
     }
 
-    /// The line of a request whose key stays blocked.
-    pub(super) fn blocked_line(&self) -> Line {
-        let line = Line::new(Verdict::Waits);
-        if self.settings.expiry.covers_requests() {
-            line.detail("or for its key to expire")
-        } else {
-            line
-        }
-    }
-
     pub(super) fn compare(&self, scenario: &Scenario, trace: &Trace) -> Line {
         let mut line =
             self.unchecked(scenario, trace).unwrap_or_else(|| self.verdict(scenario, trace));
@@ -151,7 +141,16 @@ impl Baseline {
     fn verdict(&self, scenario: &Scenario, trace: &Trace) -> Line {
         let mut excess = counts::excess(&trace.moved, &self.moved);
         let is_short = excess.iter().any(|excess| *excess < 0);
-        let stuck = Line::new(if is_short { Verdict::Lost } else { Verdict::Waits });
+        let stuck = Line::new(if is_short {
+            Verdict::Lost
+        } else if trace.waits || trace.response.is_none() {
+            Verdict::Waits
+        } else if excess.iter().any(|excess| *excess > 0) {
+            Verdict::Twice
+        } else {
+            // A resend has made up for the handler's mistake.
+            Verdict::Once
+        });
         let last = trace.last();
         if let Scenario::Interrupt(Point::Error, step) = scenario
             && let Some(advice) = self.swallowed(step, &trace.first(), is_short)
@@ -182,7 +181,7 @@ impl Baseline {
             return stuck.fail(self.stuck(scenario, &last));
         }
         if trace.waits {
-            let waits = self.blocked_line();
+            let waits = Line::new(Verdict::Waits);
             return match (&last.marker, blocked(scenario, &last)) {
                 (_, Some(advice)) => stuck.fail(advice),
                 (Some(Marker::Blocked), None) => waits.advise(advice::CALL_ONCE),

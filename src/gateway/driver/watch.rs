@@ -1,5 +1,6 @@
 //! Shows an [`Advisor`] how the API answers the attempts of one request.
 
+use protocol::internal::Claim;
 use protocol::policy::Effect;
 use protocol::response::BodySummary;
 use tokio::sync::oneshot;
@@ -35,6 +36,25 @@ impl Watch {
     pub(super) fn on_send(&mut self, input: &ClaimInput) {
         self.sent_at = Some(Instant::now());
         self.advisor.granted(input);
+    }
+
+    /// Counts the attempt that this event ends, if it may have run.
+    pub(super) fn count(&self, event: &ExchangeEvent, claim: &Claim, input: &ClaimInput) {
+        let sent = input.request().map(|request| &request.headers);
+        match event {
+            ExchangeEvent::Answered(response) => match response.effect {
+                Effect::Store => {
+                    self.advisor.completed(&response.head, response.body.whole(), sent)
+                }
+                Effect::Unknown => self.advisor.lost(),
+                Effect::Release => return,
+            },
+            ExchangeEvent::Broken => self.advisor.lost(),
+            ExchangeEvent::Ready(_) | ExchangeEvent::Unsent { .. } => return,
+        }
+        if let Some(sent) = sent {
+            self.advisor.ran(claim, sent);
+        }
     }
 
     /// `is_streaming` tells whether the client has been reading the response meanwhile.
@@ -102,6 +122,7 @@ impl Watch {
     /// The gateway stops waiting for the response, if there was none.
     pub(super) fn on_close(&mut self) {
         if let Some(sent_at) = self.sent_at.take() {
+            self.advisor.lost();
             self.advisor.waited(sent_at.elapsed());
         }
     }

@@ -4,6 +4,7 @@
 //! policy to a copy, after the fact.
 
 use axum::body::Body;
+use http::HeaderMap;
 use http::header::LOCATION;
 use http::response::Parts;
 use protocol::policy::Effect;
@@ -50,6 +51,7 @@ pub(super) struct SentRequest<'a> {
     pub(super) operation: &'a OperationSettings,
     pub(super) advisor: &'a Advisor,
     pub(super) path: &'a str,
+    pub(super) headers: &'a HeaderMap,
     pub(super) started: Instant,
 }
 
@@ -99,7 +101,7 @@ pub(super) async fn predict(
 
 impl ObservedResponse {
     async fn predict(self, request: SentRequest<'_>, ends: Instant) -> Prediction {
-        let SentRequest { policy, operation, advisor, path, started } = request;
+        let SentRequest { policy, operation, advisor, path, headers, started } = request;
         let Self { head, arrived, body } = self;
         let effect = |body| policy.effect(&head, body, 1);
         let (is_stored, limit) = policy.buffering(&head, 1);
@@ -119,7 +121,11 @@ impl ObservedResponse {
         let result = has_progress.then(|| result_event(&copy.bytes)).flatten();
         if let Some(result) = &result {
             advisor.stored(&head, Some(result.len() as u64));
-            return kept(&head, policy.effect(&head, Some(result), 1), fits(result));
+            let effect = policy.effect(&head, Some(result), 1);
+            if effect == Effect::Store {
+                advisor.completed(&head, Some(result), Some(headers));
+            }
+            return kept(&head, effect, fits(result));
         }
         // An RPC server may send its headers before it starts work.
         let began = RpcProtocol::of_body(&head.headers).and(copy.began).unwrap_or(arrived);
@@ -136,6 +142,7 @@ impl ObservedResponse {
             _ => kept(&head, policy.effect(&head, Some(&copy.bytes), 1), fits(&copy.bytes)),
         };
         if let Prediction::Stored(response) = &mut prediction {
+            advisor.completed(&head, (!is_cut).then_some(&copy.bytes[..]), Some(headers));
             advisor.stored(&head, (!has_progress).then_some(copy.bytes.len() as u64));
             advisor.stored_body(&head, &copy.bytes);
             // A large body may only be slow because its client is.

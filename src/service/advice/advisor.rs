@@ -1,15 +1,18 @@
-//! Recognizes symptoms, by the same rules for the gateway, shadow mode and middleware.
+//! Recognizes symptoms, by the same rules for the gateway, shadow mode and middleware. `counting`
+//! adds each request to the counts of its route.
 //!
 //! Every protected request comes through here, so each rule starts with its cheapest test.
+
+mod counting;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, RETRY_AFTER};
-use http::{HeaderMap, Method, Uri, request, response};
+use http::{HeaderMap, Method, StatusCode, Uri, request, response};
 use protocol::internal::RequestDigest;
 
-use super::{Site, Subject, Symptom, callers, ledger, references, secrets};
+use super::{Site, Subject, Symptom, callers, headers, ledger, references, secrets};
 use crate::config::operation::SNAPSHOT_MAX;
 use crate::config::process::REQUEST_BODY_MAX;
 use crate::config::{
@@ -21,9 +24,6 @@ use crate::problem::{NO_CREDENTIAL, Problem};
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::{Message, Protocol};
 use crate::service::claim_input::ClaimInput;
-
-/// Statuses that find fault with the request itself, so that waiting cannot help.
-const FINAL_REFUSALS: [u16; 7] = [400, 402, 404, 405, 410, 415, 422];
 
 /// The media types whose clients act on each part as it arrives.
 const STREAMS: [&str; 4] =
@@ -72,6 +72,13 @@ impl Advisor {
         ledger::note(&self.policy, &(self.site(), symptom), measure, || None);
     }
 
+    /// The request runs without a key, and shows this symptom.
+    pub(crate) fn note_unprotected(&self, symptom: Symptom, sent: &HeaderMap) {
+        let is_payment = symptom == Symptom::KeylessPayment;
+        let id = || headers::likely_id(sent).filter(|_| is_payment).map(str::to_owned);
+        ledger::note(&self.policy, &(self.site(), symptom), 0, id);
+    }
+
     /// The request is refused before its key is claimed.
     pub(crate) fn refused(&self, problem: &Problem, headers: &HeaderMap) {
         if problem.cause() == Some(NO_CREDENTIAL) {
@@ -101,8 +108,11 @@ impl Advisor {
 
     /// The key's record has another fingerprint. This may parse the whole body.
     pub(crate) fn reused(&self, input: &ClaimInput, stored: &RequestDigest) {
+        if input.is_other_caller(stored) {
+            return self.note(Symptom::OtherCredential, 0);
+        }
+
         let is_plain_call = self.settings.protocol == Protocol::Http
-            && !input.is_other_caller(stored)
             && input.request().is_some_and(|request| is_json_rpc(&request.content.body));
         if !is_plain_call {
             return;
@@ -133,16 +143,13 @@ impl Advisor {
 
     /// The response is stored. `bytes` is the size of its body, if that is known.
     pub(crate) fn stored(&self, head: &response::Parts, bytes: Option<u64>) {
-        if head.headers.contains_key(RETRY_AFTER) && !head.headers.contains_key(OUTCOME) {
-            match head.status.as_u16() {
-                // It says when to poll.
-                202 => {}
-                200..300 => self.note(Symptom::RoutineRetryAfter, 0),
-                status @ 400..500 if !FINAL_REFUSALS.contains(&status) => {
-                    self.note(Symptom::StoredRefusal { status }, 0);
-                }
-                _ => {}
-            }
+        // With a 202, it says when to poll.
+        if head.status.is_success()
+            && head.status != StatusCode::ACCEPTED
+            && head.headers.contains_key(RETRY_AFTER)
+            && !head.headers.contains_key(OUTCOME)
+        {
+            self.note(Symptom::RoutineRetryAfter, 0);
         }
         if let Some(bytes) = bytes.filter(|_| self.replays_body(head)) {
             self.measured(bytes);

@@ -7,12 +7,14 @@
 
 use std::collections::BTreeSet;
 
-use http::header::COOKIE;
+use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderMap, HeaderName};
 
-use super::Subject;
+use super::cookies::is_routine;
 use super::headers::{NAME_BYTES_MAX, is_credential, is_forgery_token, mentions};
+use super::ledger::Evidence;
 use super::lines::{list, quoted, table_of};
+use super::{Subject, Symptom};
 use crate::auth::tenant::cookies;
 use crate::config::{
     CredentialSource, ForwardTenant, Isolate, OperationSettings, Policy, Rotation,
@@ -73,20 +75,55 @@ fn vouches(settings: &OperationSettings) -> bool {
     settings.forward.tenant_header.is_some() || !settings.forward.authorization
 }
 
+/// What `from` lacks of the credentials that a refused request has `sent`. `None` if the policy
+/// would now admit that request.
+pub(super) fn unlisted<'a>(subject: Subject<'_>, sent: &'a [String]) -> Option<Vec<&'a String>> {
+    let listed = listed(subject.policy);
+    if sent.iter().any(|name| listed.contains(name)) {
+        return None;
+    }
+    let callers = &subject.settings.callers;
+    if callers.tenant.is_none() {
+        return Some(sent.iter().collect());
+    }
+
+    // A request with one of these headers is never a guest's. Its cookies are beside the point, and
+    // as credentials they would tie each guest's retries to them.
+    let headers = [&AUTHORIZATION, subject.policy.auth_options.api_key_header()];
+    let is_refused = headers.iter().any(|name| sent.contains(&format!("header:{name}")));
+    let is_header = |name: &&String| name.starts_with("header:") && *name != ALL_COOKIES;
+    (is_refused && !callers.ignores_credentials).then(|| sent.iter().filter(is_header).collect())
+}
+
 /// Adds [`likely_credentials`] to `from`, and leaves the mode of authentication as it is. `None` if
 /// no line is certain to tell the callers apart, and to recognize their retries.
-pub(super) fn extend_from(subject: Subject<'_>, sent: &[String]) -> Option<String> {
-    let is_cookie = |name: &&String| name.starts_with("cookie:");
-    let has_all_cookies = sent.iter().any(|name| name == ALL_COOKIES);
-    let may_lack_headers = sent.iter().filter(|name| !is_cookie(name)).count() >= LIKELY_MAX;
-    if may_lack_headers || !tolerates_any_source(subject) {
+pub(super) fn extend_from(
+    subject: Subject<'_>,
+    sent: &[&String],
+    seen: Evidence<'_>,
+) -> Option<String> {
+    let is_cookie = |name: &str| name.starts_with("cookie:");
+    let is_complete =
+        |sent: &[&String]| sent.iter().filter(|name| !is_cookie(name)).count() < LIKELY_MAX;
+    if !is_complete(sent) || !tolerates_any_source(subject) {
         return None;
     }
 
+    // A policy has one `from`, so every entry has the same line, and none undoes another.
     let policy = subject.policy;
+    let of_all_routes = seen.symptoms().filter_map(|(site, symptom)| {
+        let Symptom::UnlistedCredential { sent } = symptom else { return None };
+        unlisted(Subject { policy, settings: site.settings(policy)?, site }, sent)
+    });
+    let mut added = BTreeSet::from_iter(of_all_routes.filter(|sent| is_complete(sent)).flatten());
+    if added.iter().any(|name| *name == ALL_COOKIES) {
+        added.retain(|name| !is_cookie(name));
+    }
+
     let mode = if policy.auth_options.forward.is_some() { "forward" } else { "passthrough" };
-    let added = sent.iter().filter(|name| !(has_all_cookies && is_cookie(name)));
-    let from = list(listed(policy).iter().chain(added));
+    let listed = listed(policy);
+    let from =
+        list(listed.iter().map(String::as_str).chain(added.iter().map(|name| name.as_str())));
     Some(format!("[auth.{mode}]    # keep its other settings\nfrom = {from}"))
 }
 
@@ -105,7 +142,7 @@ fn tolerates_any_source(subject: Subject<'_>) -> bool {
 }
 
 /// The entries of `from`.
-pub(super) fn listed(policy: &Policy) -> Vec<String> {
+fn listed(policy: &Policy) -> Vec<String> {
     policy.auth_options.delegated_sources().iter().map(source_name).collect()
 }
 
@@ -180,7 +217,7 @@ fn credentials(subject: Subject<'_>, headers: &HeaderMap) -> Vec<CredentialSourc
     let known = Vec::from_iter(known.cloned());
     if known.is_empty() {
         let names = cookies(headers).map(|(name, _)| String::from_utf8_lossy(name).into_owned());
-        sources.extend(names.filter(|name| !is_forgery_token(name)).map(CredentialSource::Cookie));
+        sources.extend(names.filter(|name| !is_routine(name)).map(CredentialSource::Cookie));
     }
     sources.extend(known);
     sources

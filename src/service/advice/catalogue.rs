@@ -3,14 +3,15 @@
 //! An entry is `None` if the route's settings cure the symptom, or declare that it is intended.
 //! Advice therefore disappears as soon as its lines are applied.
 
+use std::collections::BTreeSet;
+
 use bytesize::ByteSize;
 use http::HeaderName;
 use protocol::Millis;
-use protocol::policy::Effect;
 
-use super::ledger::Tally;
-use super::lines::{inline, list, quoted, seconds_for, size_for};
-use super::{Entry, Subject, Symptom, callers, conditions};
+use super::ledger::Evidence;
+use super::lines::{list, quoted, seconds_for, size_for};
+use super::{Entry, Subject, Symptom, callers, conditions, jobs, storage};
 use crate::config::operation::{EXECUTION_MAX, SNAPSHOT_MAX};
 use crate::config::process::REQUEST_BODY_MAX;
 use crate::config::{
@@ -25,9 +26,12 @@ const UPLOAD_APART: &str = "Upload the content first without a key, and send the
     small request that refers to it.";
 const UPLOAD_IS_HARMLESS: &str = "That is safe if a repeated upload has no effect by itself.";
 
-pub(super) fn entry(subject: Subject<'_>, symptom: &Symptom, tally: &Tally) -> Option<Entry> {
+pub(super) fn entry(subject: Subject<'_>, symptom: &Symptom, seen: Evidence<'_>) -> Option<Entry> {
+    let tally = seen.tally;
     match symptom {
-        Symptom::StoredRefusal { status } => stored_refusal(subject, *status),
+        Symptom::StoredRefusal { .. } | Symptom::Unrouted | Symptom::Rerouted { .. } => {
+            storage::entry(subject, symptom, seen)
+        }
         Symptom::RoutineRetryAfter => None,
         Symptom::BufferedStream => buffered_stream(subject),
         Symptom::LongStream => long_stream(subject, tally.measure),
@@ -44,45 +48,15 @@ pub(super) fn entry(subject: Subject<'_>, symptom: &Symptom, tally: &Tally) -> O
         Symptom::JsonRpcId => json_rpc_id(subject),
         Symptom::KeyedBatch => keyed_batch(subject),
         Symptom::IgnoredKey => Some(ignored_key(&subject.site.method)),
-        Symptom::MisspelledKey { header } => misspelled_key(subject, header),
-        Symptom::UnlistedCredential { sent } => unlisted_credential(subject, sent),
+        Symptom::MisspelledKey { header } => misspelled_key(subject, header, seen),
+        Symptom::UnlistedCredential { sent } => unlisted_credential(subject, sent, seen),
         Symptom::NoReferences => no_references(subject, tally.field.as_deref()),
         Symptom::StoredCredential => stored_credential(subject),
+        Symptom::KeylessPayment => keyless_payment(subject, tally.field.as_deref()),
+        Symptom::LostCookie { status } => lost_cookie(subject, *status, seen),
+        Symptom::OtherCredential => other_credential(subject),
+        Symptom::KeyCollision => jobs::key_collision(subject),
     }
-}
-
-fn stored_refusal(subject: Subject<'_>, status: u16) -> Option<Entry> {
-    let settings = subject.settings;
-    // An operation's table replaces that of `[defaults]`, so the cure repeats the other rules.
-    let mut rules = Vec::new();
-    for (statuses, effect) in settings.store.entries() {
-        if statuses == status.to_string() || statuses == "4xx" {
-            return None;
-        }
-        let effect = match effect {
-            Effect::Store => "store",
-            Effect::Release => "release",
-            Effect::Unknown => "unknown",
-        };
-        rules.push(format!("\"{statuses}\" = \"{effect}\""));
-    }
-    rules.push(format!("\"{status}\" = \"release\""));
-    for (effect, conditions) in settings.body_rules.iter().flat_map(|rules| rules.published()) {
-        rules.push(format!("{effect} = {}", inline(&conditions)));
-    }
-
-    Some(Entry {
-        symptom: format!("The API answered {status} with Retry-After, which this policy stores."),
-        cost: format!(
-            "Every retry gets that {status} until the key expires, so the request never runs."
-        ),
-        remedy: "Release the key after this status.".into(),
-        lines: Some(subject.operation(&format!("store = {{ {} }}", rules.join(", ")))),
-        condition: format!(
-            "That is safe only if the route does no work before any {status}. If it may, write \
-             \"store\" in place of \"release\", which ends this advice."
-        ),
-    })
 }
 
 fn buffered_stream(subject: Subject<'_>) -> Option<Entry> {
@@ -100,6 +74,7 @@ fn buffered_stream(subject: Subject<'_>) -> Option<Entry> {
         remedy: "Send the body as it arrives, and store it when it ends.".into(),
         lines: Some(subject.operation("stream = true")),
         condition: "That is safe if clients treat a stream that breaks off as unfinished.".into(),
+        commands: None,
     })
 }
 
@@ -117,6 +92,7 @@ fn long_stream(subject: Subject<'_>, millis: u64) -> Option<Entry> {
         condition: "That helps if the stream ends by itself. A request that hangs then holds its \
             key for longer."
             .into(),
+        commands: None,
     })
 }
 
@@ -150,6 +126,7 @@ fn slow_response(subject: Subject<'_>, millis: u64) -> Option<Entry> {
         condition: "That helps if the route is meant to be this slow, and if clients and load \
             balancers wait as long."
             .into(),
+        commands: None,
     })
 }
 
@@ -168,6 +145,7 @@ fn large_request(limit: u64, bytes: u64) -> Entry {
         )),
         condition: "That is safe if the gateway has the memory to hold such bodies while they run."
             .into(),
+        commands: None,
     }
 }
 
@@ -178,6 +156,7 @@ fn oversized_request(limit: ByteSize, reason: &str) -> Entry {
         remedy: UPLOAD_APART.into(),
         lines: None,
         condition: UPLOAD_IS_HARMLESS.into(),
+        commands: None,
     }
 }
 
@@ -195,6 +174,7 @@ fn large_response(subject: Subject<'_>, bytes: u64) -> Option<Entry> {
         condition: "That is safe if they hold no credential, and if the disks have space for one \
             with each key."
             .into(),
+        commands: None,
     })
 }
 
@@ -212,6 +192,7 @@ fn oversized_response(subject: Subject<'_>) -> Option<Entry> {
         condition: "If no retry on this route needs its body, max_snapshot = \"0B\" ends this \
             advice."
             .into(),
+        commands: None,
     })
 }
 
@@ -248,6 +229,7 @@ fn json_rpc_id(subject: Subject<'_>) -> Option<Entry> {
             new key. It does not protect a notification, which has no ID, and a batch with a key \
             gets 400, so check that no client sends a key with either."
                 .into(),
+        commands: None,
     })
 }
 
@@ -260,6 +242,7 @@ fn keyed_batch(subject: Subject<'_>) -> Option<Entry> {
             .into(),
         lines: None,
         condition: "Without the profile, a retry must repeat the IDs of its calls.".into(),
+        commands: None,
     })
 }
 
@@ -276,19 +259,31 @@ pub(crate) fn ignored_key(method: &str) -> Entry {
         condition: "No change is needed if the request only sets or deletes state, so that a \
             second run does no harm."
             .into(),
+        commands: None,
     }
 }
 
-fn misspelled_key(subject: Subject<'_>, header: &str) -> Option<Entry> {
+fn misspelled_key(subject: Subject<'_>, header: &str, seen: Evidence<'_>) -> Option<Entry> {
     let settings = subject.settings;
     if settings.required || settings.headers.iter().any(|name| name == header) {
         return None;
     }
-    let headers = list(settings.headers.iter().map(HeaderName::as_str).chain([header]));
     let is_alike = |route: &OperationSettings| {
         route.headers == settings.headers
             && route.relies_on_forwarded_key() == settings.relies_on_forwarded_key()
     };
+
+    // The entries for one table have the same line, so that none undoes another.
+    let is_for_defaults = subject.holds_everywhere(is_alike);
+    let near_misses = seen.symptoms().filter_map(|(site, symptom)| {
+        let Symptom::MisspelledKey { header } = symptom else { return None };
+        let is_open = site.settings(subject.policy).is_some_and(|route| !route.required);
+        let is_read = settings.headers.iter().any(|name| name == header.as_str());
+        (is_open && !is_read && (is_for_defaults || site == subject.site))
+            .then_some(header.as_str())
+    });
+    let added = BTreeSet::from_iter(near_misses);
+    let headers = list(settings.headers.iter().map(HeaderName::as_str).chain(added));
 
     let mut condition = "Adding it is safe if clients send a new value in it for each operation, \
         and the same value with each retry."
@@ -303,59 +298,132 @@ fn misspelled_key(subject: Subject<'_>, header: &str) -> Option<Entry> {
         remedy: "Add it to \"headers\", or set required = true to refuse such requests.".into(),
         lines: Some(subject.widest(&format!("headers = {headers}"), is_alike)),
         condition,
+        commands: None,
     })
 }
 
-fn unlisted_credential(subject: Subject<'_>, sent: &[String]) -> Option<Entry> {
-    let listed = callers::listed(subject.policy);
-    if subject.settings.callers.tenant.is_some() || sent.iter().any(|name| listed.contains(name)) {
+fn unlisted_credential(subject: Subject<'_>, sent: &[String], seen: Evidence<'_>) -> Option<Entry> {
+    const NONE_LISTED: &str = "A request with a key had none of the credentials in \"from\"";
+
+    let sent = callers::unlisted(subject, sent)?;
+    let mut entry = if sent.is_empty() {
+        Entry {
+            symptom: format!("{NONE_LISTED}."),
+            remedy: "If the route serves guests, or takes a credential in the query or the body, \
+                give it a \"tenant\"."
+                .into(),
+            lines: callers::admit_guests(subject),
+            condition: "That is safe if guests' keys are random, and \"from\" lists every \
+                credential, because callers with any other one share their responses."
+                .into(),
+            ..Entry::default()
+        }
+    } else {
+        let consequence = match subject.policy.auth_options.rotation() {
+            Some(Rotation::Stable | Rotation::Mixed) => "a retry in which it changes runs again",
+            Some(Rotation::Rotating) => "a retry in which it changes gets 422",
+            None => "the auth endpoint must not trust it",
+        };
+        let names = sent.iter().filter(|name| **name != callers::ALL_COOKIES || sent.len() == 1);
+        Entry {
+            symptom: format!("{NONE_LISTED}, but had {}.", list(names)),
+            remedy: "List what identifies the caller in \"from\". A guest needs only a \"tenant\"."
+                .into(),
+            lines: callers::extend_from(subject, &sent, seen),
+            condition: format!(
+                "Anyone can send such a request, so list only what your own clients sign in with. \
+                 If you list anything else, {consequence}."
+            ),
+            ..Entry::default()
+        }
+    };
+
+    entry.cost = "It gets 401, and never reaches the API.".into();
+    match &entry.lines {
+        None => entry.remedy += conditions::NO_SAFE_LINE,
+        Some(lines) if lines.contains(callers::ALL_COOKIES) => {
+            entry.condition += " \"header:cookie\" stands for all cookies, so replace it with the \
+                session's if you know which that is.";
+        }
+        Some(_) => {}
+    }
+    entry.condition += conditions::for_changing_callers(subject.policy);
+    entry.condition += conditions::FOR_LOGINS;
+    Some(entry)
+}
+
+/// No line is safe: under each other mode, more than the traffic shows must be true.
+fn other_credential(subject: Subject<'_>) -> Option<Entry> {
+    let rotation = subject.policy.auth_options.rotation();
+    matches!(rotation, Some(Rotation::Rotating | Rotation::Mixed)).then(|| Entry {
+        symptom: "A key came again with another credential, as when a client signs each attempt \
+            anew, or has refreshed its token."
+            .into(),
+        cost: "That retry gets 422 key-reused instead of its result.".into(),
+        remedy: "If \"from\" lists a changing value that identifies nobody, remove it. Otherwise \
+            name callers by something that lasts: [auth.jwt] for tokens, [auth.forward] if a route \
+            of your API can say who is calling, or [auth.trusted_header] behind a proxy that \
+            checks signatures."
+            .into(),
+        condition: "Those are safe if the name tells all callers apart. Under credentials = \
+            \"stable\", such a retry would run again. No change is needed if another caller used \
+            the key."
+            .into(),
+        ..Entry::default()
+    })
+}
+
+fn keyless_payment(subject: Subject<'_>, header: Option<&str>) -> Option<Entry> {
+    let settings = subject.settings;
+    let reads_header = header.is_some_and(|header| settings.headers.iter().any(|it| it == header));
+    if !settings.money || settings.required || !settings.keys.natural.is_empty() || reads_header {
         return None;
     }
-    let lines = if sent.is_empty() {
-        callers::admit_guests(subject)
-    } else {
-        callers::extend_from(subject, sent)
-    };
 
-    let mut symptom = "A request with a key had none of the credentials in \"from\".".to_owned();
-    let names = Vec::from_iter(sent.iter().filter(|name| *name != callers::ALL_COOKIES));
-    if !names.is_empty() {
-        symptom += &format!(" Among what it had were {}.", list(names));
-    }
-
-    let mut remedy = "To admit it, list its header or cookie there, or give its operation a \
-        \"tenant\" if it serves guests or takes a credential in the query or the body."
-        .to_owned();
-    if lines.is_none() {
-        remedy += conditions::NO_SAFE_LINE;
-    }
-
-    let consequence = match subject.policy.auth_options.rotation() {
-        Some(Rotation::Stable | Rotation::Mixed) => "a retry can run again",
-        Some(Rotation::Rotating) => "retries get 422",
-        None => "the auth endpoint is asked about it, and must not trust it",
-    };
-    let mut condition = format!(
-        "Anyone can send such a request, so check that it came from a client of yours. \"from\" \
-         must list all that identifies a caller. If it lists anything else, such as a load \
-         balancer's cookie, {consequence}."
-    );
-    if sent.is_empty() {
-        condition +=
-            " With a \"tenant\", users whose credential it lacks get each other's responses.";
-    }
-    if lines.as_ref().is_some_and(|lines| lines.contains(callers::ALL_COOKIES)) {
-        condition += " \"header:cookie\" stands for all cookies, so a retry can get 422 if one has \
-            changed. Replace it with the session's cookie if you know which that is.";
-    }
-    condition += &conditions::for_new_callers(subject.policy);
-
+    let hint = header.map(|header| format!(", but had the header {header}")).unwrap_or_default();
     Some(Entry {
-        symptom,
-        cost: "It gets 401, and never reaches the API.".into(),
+        symptom: format!("This operation moves money, and a request had no key{hint}."),
+        cost: "It ran unprotected, so every retry pays again.".into(),
+        remedy: "Refuse such requests. If clients already send an ID for each payment, make that \
+            the key: name its header in \"headers\", or its field in \"key_from\"."
+            .into(),
+        lines: Some(subject.operation("required = true")),
+        condition: "A payment without a key then gets 400, so let every client send one first. An \
+            ID is safe as the key only if it is new for each payment, and the same in each retry."
+            .into(),
+        ..Entry::default()
+    })
+}
+
+/// It has no line, because `protect = false` runs every retry again.
+fn lost_cookie(subject: Subject<'_>, status: u16, seen: Evidence<'_>) -> Option<Entry> {
+    seen.counts.statuses.get(&status).filter(|counts| counts.replayed > 0)?;
+
+    const BY_CLIENT: &str = "Let a client that gets Idempotent-Replayed: true from this route";
+    let (remedy, condition) = if subject.settings.money {
+        (
+            format!("{BY_CLIENT} sign in again."),
+            "It must not send the payment under a new key, which would pay twice.",
+        )
+    } else {
+        (
+            format!(
+                "{BY_CLIENT} send its request again with a new key, or give the operation protect \
+                 = false in place of its other settings."
+            ),
+            "Either runs the request again, which is safe only if that does no harm, as with a \
+             login or a new basket. After a sign-up or an order, let the client sign in instead.",
+        )
+    };
+    Some(Entry {
+        symptom: "A response set a new cookie, and retries got replays, which never have \
+            Set-Cookie."
+            .into(),
+        cost: "A client whose first response was lost goes on without that session or basket."
+            .into(),
         remedy,
-        lines,
-        condition,
+        condition: condition.into(),
+        ..Entry::default()
     })
 }
 
@@ -377,6 +445,7 @@ fn stored_credential(subject: Subject<'_>) -> Option<Entry> {
             in \"store_headers\" are stored even without a body. Responses that are already stored \
             stay until they expire, so revoke their tokens."
             .into(),
+        commands: None,
     })
 }
 
@@ -395,6 +464,7 @@ fn no_references(subject: Subject<'_>, field: Option<&str>) -> Option<Entry> {
             .into(),
         lines: Some(subject.operation(&line)),
         condition: "Every admin can read them, so list no card number or secret.".into(),
+        commands: None,
     })
 }
 

@@ -38,6 +38,18 @@ const ATTEMPT_WORDS: [&str; 10] = [
 const CREDENTIAL_WORDS: [&str; 10] =
     ["auth", "credential", "hmac", "jwt", "key", "passw", "secret", "session", "sig", "token"];
 
+/// How the names of headers with the ID of an action end. Proxies add the last one too.
+const ID_ENDINGS: [&str; 8] = [
+    "payment-id",
+    "transaction-id",
+    "operation-id",
+    "invocation-id",
+    "client-token",
+    "deduplication-id",
+    "message-id",
+    "request-id",
+];
+
 /// How many letters of a header's name can be wrong in a near miss.
 const TYPOS_MAX: usize = 2;
 
@@ -115,6 +127,12 @@ pub(crate) fn misspelled_key<'h>(
     operation: &OperationSettings,
 ) -> Option<&'h HeaderName> {
     headers.keys().find(|name| is_near_miss(name, &operation.headers))
+}
+
+/// The header of a request without a key that may hold an ID which its client repeats.
+pub(super) fn likely_id(headers: &HeaderMap) -> Option<&str> {
+    let names = || headers.keys().map(HeaderName::as_str).filter(|it| it.len() <= NAME_BYTES_MAX);
+    ID_ENDINGS.iter().find_map(|ending| names().find(|name| name.ends_with(ending)))
 }
 
 fn is_near_miss(name: &HeaderName, accepted: &[HeaderName]) -> bool {

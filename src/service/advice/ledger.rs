@@ -1,5 +1,6 @@
-//! Counts this process's symptoms by route, and sums the counts of a cluster.
+//! Counts this process's symptoms by route, and sums all that the processes of a cluster have seen.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -9,8 +10,10 @@ use cluster::{Clock, SystemClock};
 use protocol::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Site, Subject, Symptom, catalogue, conditions};
-use crate::config::Policy;
+use super::counts::Counts;
+use super::routes::{self, Routes};
+use super::{Entry, Finding, Site, Subject, Symptom, catalogue, conditions, findings};
+use crate::config::{OperationSettings, Policy};
 use crate::telemetry::log_limit::LogLimit;
 use crate::telemetry::logs::POLICY_ADVICE;
 
@@ -28,7 +31,8 @@ const LOG_INTERVAL: Millis = Millis::from_secs(600);
 const REPORTED: &str = "advice:";
 
 /// Like the metrics, it belongs to the process, and outlives each policy.
-static LEDGER: Mutex<Ledger> = Mutex::new(Ledger(BTreeMap::new()));
+static LEDGER: Mutex<Ledger> =
+    Mutex::new(Ledger { symptoms: BTreeMap::new(), routes: BTreeMap::new() });
 
 static PRINTER: OnceLock<fn(&Advice)> = OnceLock::new();
 
@@ -38,6 +42,9 @@ pub(crate) struct Tally {
     #[serde(skip)]
     pub(crate) count: u64,
     pub(crate) last_seen: Timestamp,
+    /// `None` in the reports of 0.9.0.
+    #[serde(default)]
+    pub(super) first_seen: Option<Timestamp>,
     /// The highest value, in the unit of its [`Symptom`].
     pub(crate) measure: u64,
     /// The name of a field that the cure can use.
@@ -54,15 +61,51 @@ pub(crate) struct Advice {
     pub(crate) entry: Entry,
 }
 
+/// A route's counts, and what needs attention in them.
+pub(crate) struct RouteReport<'a> {
+    pub(crate) site: &'a Site,
+    /// `None` for the sum of other routes.
+    pub(crate) settings: Option<&'a OperationSettings>,
+    pub(crate) counts: Counts,
+    pub(crate) findings: Vec<Finding>,
+    pub(crate) needs_attention: bool,
+}
+
 #[derive(Clone, Default)]
-pub(crate) struct Ledger(BTreeMap<(Site, Symptom), Tally>);
+pub(crate) struct Ledger {
+    symptoms: BTreeMap<(Site, Symptom), Tally>,
+    /// Empty in [`LEDGER`], because `routes` holds them.
+    pub(super) routes: Routes,
+}
+
+/// All that bears on the entry for one symptom.
+#[derive(Clone, Copy)]
+pub(super) struct Evidence<'a> {
+    pub(super) tally: &'a Tally,
+    /// Those of its route.
+    pub(super) counts: &'a Counts,
+    ledger: &'a Ledger,
+}
+
+impl<'a> Evidence<'a> {
+    pub(super) fn symptoms(self) -> impl Iterator<Item = &'a (Site, Symptom)> {
+        self.ledger.symptoms.keys()
+    }
+
+    pub(super) fn symptoms_of(self, site: &Site) -> impl Iterator<Item = &'a Symptom> {
+        self.symptoms().filter(move |(other, _)| other == site).map(|(_, symptom)| symptom)
+    }
+}
 
 impl Ledger {
     /// A copy of this process's ledger.
     pub(crate) fn local() -> Self {
+        let now = SystemClock.wall();
         let mut ledger = lock();
-        ledger.expire(SystemClock.wall());
-        ledger.clone()
+        ledger.expire(now);
+        let symptoms = ledger.symptoms.clone();
+        drop(ledger);
+        Self { symptoms, routes: routes::local(now) }
     }
 
     /// Counts a symptom, and returns its tally if it is time to log it.
@@ -74,12 +117,13 @@ impl Ledger {
     ) -> Option<&mut Tally> {
         static CROWDED: LogLimit = LogLimit::new();
 
-        let is_crowded = !self.0.contains_key(&key) && self.evict_for(&key.1);
-        let tally = self.0.entry(key).or_default();
+        let is_crowded = !self.symptoms.contains_key(&key) && self.evict_for(&key.1);
+        let tally = self.symptoms.entry(key).or_default();
         // The earlier advice may have named too small a value.
         let has_doubled = measure / 2 > tally.measure;
         tally.count += 1;
         tally.last_seen = now;
+        tally.first_seen.get_or_insert(now);
         tally.measure = tally.measure.max(measure);
 
         if !has_doubled && now.since(tally.logged_at) < LOG_INTERVAL {
@@ -92,29 +136,29 @@ impl Ledger {
     /// Drops the rarest route of this kind if the kind is at its limit, and says whether it was.
     fn evict_for(&mut self, symptom: &Symptom) -> bool {
         let kind = discriminant(symptom);
-        let rivals = self.0.iter().filter(|((_, other), _)| discriminant(other) == kind);
+        let rivals = self.symptoms.iter().filter(|((_, other), _)| discriminant(other) == kind);
         if rivals.clone().count() < ROUTES_PER_KIND {
             return false;
         }
         let rarest = rivals.min_by_key(|(_, tally)| (tally.count, tally.last_seen));
-        rarest.map(|(key, _)| key.clone()).is_some_and(|key| self.0.remove(&key).is_some())
+        rarest.map(|(key, _)| key.clone()).is_some_and(|key| self.symptoms.remove(&key).is_some())
     }
 
     pub(super) fn expire(&mut self, now: Timestamp) {
-        self.0.retain(|_, tally| now.since(tally.last_seen) < RETENTION);
+        self.symptoms.retain(|_, tally| now.since(tally.last_seen) < RETENTION);
     }
 
     /// The values to add to the process's report. Earlier releases ignore them.
     pub(crate) fn to_values(&self) -> Values {
-        let values = self.0.iter().filter_map(|(key, tally)| {
+        let values = self.symptoms.iter().filter_map(|(key, tally)| {
             let json = serde_json::to_string(&(key, tally)).ok()?;
             Some((format!("{REPORTED}{json}"), tally.count))
         });
-        values.collect()
+        values.chain(routes::to_values(&self.routes)).collect()
     }
 
-    /// Adds the report of a process.
-    pub(crate) fn merge(&mut self, values: &Values, is_running: bool) {
+    /// Adds the report of a process, and says whether its release counts requests by route.
+    pub(crate) fn merge(&mut self, values: &Values, is_running: bool) -> bool {
         for (name, count) in values {
             let parsed = name.strip_prefix(REPORTED).map(serde_json::from_str);
             let Some(Ok::<((Site, Symptom), Tally), _>((key, tally))) = parsed else { continue };
@@ -123,48 +167,79 @@ impl Ledger {
                 continue;
             }
 
-            let sum = self.0.entry(key).or_default();
+            let sum = self.symptoms.entry(key).or_default();
             sum.count = sum.count.saturating_add(*count);
             sum.last_seen = sum.last_seen.max(tally.last_seen);
             sum.measure = sum.measure.max(tally.measure);
             sum.field = sum.field.take().or(tally.field);
+            sum.first_seen = sum.first_seen.into_iter().chain(tally.first_seen).min();
         }
+        routes::merge(&mut self.routes, values)
     }
 
     /// The advice that still applies under `policy`, ordered by route.
     pub(crate) fn advice(&self, policy: &Policy) -> Vec<Advice> {
-        self.0.keys().filter_map(|key| self.advice_for(key, policy)).collect()
+        let uncounted = Counts::default();
+        let advice = self.symptoms.keys().filter_map(|key| {
+            self.advice_for(key, self.routes.get(&key.0).unwrap_or(&uncounted), policy)
+        });
+        advice.collect()
     }
 
-    fn advice_for(&self, key: &(Site, Symptom), policy: &Policy) -> Option<Advice> {
-        let (site, symptom) = key.clone();
-        // Some rate limiters put the header on every response.
-        if matches!(symptom, Symptom::StoredRefusal { .. })
-            && self.0.contains_key(&(site.clone(), Symptom::RoutineRetryAfter))
-        {
-            return None;
+    /// Every route that has counts or `advice`. Those that need attention come first, and among
+    /// them those that move money.
+    pub(crate) fn report<'a>(
+        &'a self,
+        policy: &'a Policy,
+        advice: &'a [Advice],
+    ) -> Vec<RouteReport<'a>> {
+        let mut routes =
+            BTreeMap::from_iter(self.routes.iter().map(|(site, it)| (site, it.clone())));
+        for Advice { site, .. } in advice {
+            routes.entry(site).or_default();
         }
 
-        let tally = self.0.get(key)?.clone();
+        let mut report = Vec::from_iter(routes.into_iter().map(|(site, counts)| {
+            let settings = site.operation(policy).map(|route| &**route.settings);
+            let findings = findings::of(&counts, settings);
+            let needs_attention =
+                !findings.is_empty() || advice.iter().any(|advice| advice.site == *site);
+            RouteReport { site, settings, counts, findings, needs_attention }
+        }));
+        report.sort_by_key(|route| {
+            let has_money = route.settings.is_some_and(|settings| settings.money);
+            Reverse((route.needs_attention, has_money, route.counts.requests))
+        });
+        report
+    }
+
+    fn advice_for(
+        &self,
+        key: &(Site, Symptom),
+        counts: &Counts,
+        policy: &Policy,
+    ) -> Option<Advice> {
+        let (site, symptom) = key.clone();
+        let tally = self.symptoms.get(key)?;
+        let seen = Evidence { tally, counts, ledger: self };
         let subject = Subject { policy, settings: site.settings(policy)?, site: &site };
-        let mut entry = catalogue::entry(subject, &symptom, &tally)?;
+        let mut entry = catalogue::entry(subject, &symptom, seen)?;
 
         // With a `tenant`, the callers with that credential would be guests, and share responses.
         let is_guest = matches!(&symptom, Symptom::UnlistedCredential { sent } if sent.is_empty());
-        if is_guest && self.has_unlisted_credential(subject) && entry.lines.take().is_some() {
+        if is_guest && has_unlisted_credential(subject, seen) && entry.lines.take().is_some() {
             entry.remedy += conditions::NO_SAFE_LINE;
         }
-        Some(Advice { site, symptom, tally, entry })
+        Some(Advice { site, symptom, tally: tally.clone(), entry })
     }
+}
 
-    /// Whether a request to the route had something that may be a credential, and is not in `from`.
-    fn has_unlisted_credential(&self, subject: Subject<'_>) -> bool {
-        self.0.iter().any(|((site, symptom), tally)| {
-            site == subject.site
-                && matches!(symptom, Symptom::UnlistedCredential { sent } if !sent.is_empty())
-                && catalogue::entry(subject, symptom, tally).is_some()
-        })
-    }
+/// Whether a request to the route had something that may be a credential, and is not in `from`.
+fn has_unlisted_credential(subject: Subject<'_>, seen: Evidence<'_>) -> bool {
+    seen.symptoms_of(subject.site).any(|symptom| {
+        matches!(symptom, Symptom::UnlistedCredential { sent } if !sent.is_empty())
+            && catalogue::entry(subject, symptom, seen).is_some()
+    })
 }
 
 /// Counts a symptom in this process. `field` is called only when the symptom is logged.
@@ -177,9 +252,17 @@ pub(super) fn note(
     let mut ledger = lock();
     let Some(tally) = ledger.count(key.clone(), measure, SystemClock.wall()) else { return };
     tally.field = tally.field.take().or_else(field);
-    let Some(advice) = ledger.advice_for(key, policy) else { return };
     drop(ledger);
-    log(&advice, policy);
+    announce(policy, key);
+}
+
+/// Logs the advice for a symptom that this process has counted, if there is any.
+pub(super) fn announce(policy: &Policy, key: &(Site, Symptom)) {
+    let counts = routes::local_of(&key.0);
+    let advice = lock().advice_for(key, &counts, policy);
+    if let Some(advice) = advice {
+        log(&advice, policy);
+    }
 }
 
 /// Gives advice to `print` instead of the log, whose events cannot have several lines.
@@ -197,6 +280,7 @@ fn log(advice: &Advice, policy: &Policy) {
         operation = listed.map_or_else(|| advice.site.to_string(), |listed| listed.name.clone()),
         advice = advice.symptom.code(),
         lines = advice.entry.lines,
+        commands = advice.entry.commands,
         "{}",
         advice.entry.paragraph()
     );

@@ -25,6 +25,12 @@ impl Subject<'_> {
         operation("", &self.site.route(), self.site.service.as_deref(), settings)
     }
 
+    /// The operation of the route's records, unless each of its paths is one.
+    pub(super) fn operation_name(&self) -> Option<String> {
+        let route = self.site.operation(self.policy)?;
+        (route.listed || !self.site.path.contains('{')).then(|| route.name.into_owned())
+    }
+
     /// A listed route that may lose requests to a new operation for this one.
     fn captured_route(&self) -> Option<&Route> {
         let new = Route::parse(&self.site.route()).ok()?;

@@ -26,6 +26,7 @@ pub(crate) fn not_admitted(subject: Subject<'_>, sent: &HeaderMap) -> Entry {
         remedy: "If the cause is its credential, let the API judge that.".into(),
         lines: callers::admit(subject, sent),
         condition: COMPLETE_FROM.to_owned() + &conditions::for_new_callers(subject.policy),
+        commands: None,
     }
     .explained()
 }
@@ -47,6 +48,7 @@ pub(crate) fn renewed_cookie(subject: Subject<'_>) -> Entry {
         remedy: "Let the API judge each request.".into(),
         lines: callers::passthrough(subject, &[]),
         condition: COMPLETE_FROM.into(),
+        commands: None,
     }
     .explained()
 }
@@ -63,6 +65,7 @@ pub(crate) fn replayed(subject: Subject<'_>, first: &HeaderMap, other: &HeaderMa
             one with another API key or user under \"isolate\". With passthrough, the API must \
             authenticate every request itself."
             .into(),
+        commands: None,
     }
     .explained()
 }
@@ -102,6 +105,7 @@ pub(crate) fn undeclared_proxy() -> Entry {
         condition: "That is always safe, but its errors then block keys while the API is down \
             (docs/guides/proxies.md)."
             .into(),
+        commands: None,
     }
 }
 
@@ -115,5 +119,6 @@ pub(crate) fn unread_key_header(subject: Subject<'_>, read: &[HeaderName]) -> En
             .into(),
         lines: Some(subject.operation(&format!("headers = {}\nrequired = true", list(read)))),
         condition: "Clients must then send that header, or they get 400.".into(),
+        commands: None,
     }
 }

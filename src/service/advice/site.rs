@@ -1,11 +1,12 @@
 //! Names a route without the identifiers in its path, which may be personal or secret.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use http::Method;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{OperationSettings, Policy, normalize_path};
+use crate::config::{OperationSettings, Policy, RouteMatch, normalize_path, parse_unlisted};
 
 /// The rest of a longer path becomes `{*rest}`.
 const PATH_BYTES_MAX: usize = 120;
@@ -21,13 +22,92 @@ const CONSONANTS_MAX: usize = 4;
 const ODD_WORDS: [&str; 10] =
     ["2fa", "3ds", "a2a", "b2b", "https", "oauth2", "p2p", "s3", "saml2", "xmlrpc"];
 
-/// The route on which a symptom was seen.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// The route on which a request was seen. The default stands for those that were not told apart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Site {
     pub(crate) service: Option<String>,
-    /// The path of the operation's `match`, or one that a new operation could have.
+    /// The path of the operation's `match`, one that a new operation could have, or a job's name.
     pub(super) path: String,
+    /// Empty for a job.
     pub(super) method: String,
+}
+
+/// What a [`Site`] is made from. Those with the same hash give the same site.
+#[derive(Clone, Copy)]
+pub(super) struct SiteRef<'a> {
+    service: Option<&'a str>,
+    method: &'a str,
+    path: SitePath<'a>,
+}
+
+#[derive(Clone, Copy)]
+enum SitePath<'a> {
+    Listed(&'a str),
+    /// As it was sent, with its identifiers.
+    Unlisted(&'a str),
+    Job(&'a str),
+}
+
+impl<'a> SiteRef<'a> {
+    pub(super) fn new(
+        settings: &'a OperationSettings,
+        service: Option<&'a str>,
+        method: &'a str,
+        path: &'a str,
+    ) -> Self {
+        match &settings.route {
+            Some(route) => {
+                let path = SitePath::Listed(route.path());
+                Self { service, method: route.method().as_str(), path }
+            }
+            None => Self { service, method, path: SitePath::Unlisted(path) },
+        }
+    }
+
+    /// For a claim or a record, of which only the operation is known.
+    pub(super) fn of_operation(route: &'a RouteMatch<'_>) -> Self {
+        let name = route.name_in_policy();
+        if route.settings.route.is_none() && parse_unlisted(name).is_none() {
+            return Self { service: route.service, method: "", path: SitePath::Job(name) };
+        }
+        let (method, path) = name.split_once(' ').unwrap_or_default();
+        Self::new(route.settings, route.service, method, path)
+    }
+
+    pub(super) fn is_listed(self) -> bool {
+        matches!(self.path, SitePath::Listed(_))
+    }
+
+    pub(super) fn to_site(self) -> Site {
+        let path = match self.path {
+            SitePath::Listed(path) => path.to_owned(),
+            SitePath::Unlisted(path) => masked(path),
+            SitePath::Job(name) => name[..name.floor_char_boundary(PATH_BYTES_MAX)].to_owned(),
+        };
+        let method = self.method.chars().take(METHOD_CHARS_MAX).collect();
+        Site { service: self.service.map(str::to_owned), path, method }
+    }
+}
+
+impl Hash for SiteRef<'_> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.service, self.method, self.is_listed()).hash(state);
+        match self.path {
+            SitePath::Listed(path) | SitePath::Job(path) => path.hash(state),
+            // Only its normal form shows the segments of such a path.
+            SitePath::Unlisted(path) if path.bytes().any(|byte| b"%;\\".contains(&byte)) => {
+                masked(path).hash(state);
+            }
+            SitePath::Unlisted(path) => {
+                for segment in path.split('/') {
+                    match is_shown(segment) || matches!(segment, "." | "..") {
+                        true => segment.hash(state),
+                        false => ("{", custom_method(segment)).hash(state),
+                    }
+                }
+            }
+        }
+    }
 }
 
 impl Site {
@@ -37,26 +117,44 @@ impl Site {
         method: &Method,
         path: &str,
     ) -> Self {
-        let (method, path) = match &settings.route {
-            Some(route) => (route.method(), route.path().to_owned()),
-            None => (method, masked(path)),
-        };
-        let method = method.as_str().chars().take(METHOD_CHARS_MAX).collect();
-        Self { service: service.map(str::to_owned), path, method }
+        SiteRef::new(settings, service, method.as_str(), path).to_site()
     }
 
-    /// The value of `match`.
+    pub(crate) fn of_operation(route: &RouteMatch<'_>) -> Self {
+        SiteRef::of_operation(route).to_site()
+    }
+
+    pub(super) fn is_others(&self) -> bool {
+        self.method.is_empty() && self.path.is_empty()
+    }
+
+    /// The name under which workers claim, if it is no route.
+    pub(super) fn job(&self) -> Option<&str> {
+        (self.method.is_empty() && !self.is_others()).then_some(self.path.as_str())
+    }
+
+    /// The value of `match`, or the name of a job.
     pub(crate) fn route(&self) -> String {
-        format!("{} {}", self.method, self.path)
+        match self.job() {
+            Some(name) => name.to_owned(),
+            None if self.is_others() => "(other routes)".to_owned(),
+            None => format!("{} {}", self.method, self.path),
+        }
     }
 
-    /// The route's settings under a policy, which may have changed since the symptom was seen.
-    /// `None` if that policy exempts the route.
-    pub(super) fn settings<'a>(&'a self, policy: &'a Policy) -> Option<&'a OperationSettings> {
+    /// The route's operation under a policy, which may have changed since the route was seen.
+    pub(super) fn operation<'a>(&'a self, policy: &'a Policy) -> Option<RouteMatch<'a>> {
+        if self.job().is_some() {
+            return policy.named(&self.to_string());
+        }
         // A parameter such as `{id}` is a segment that only a parameter matches.
-        let method = self.method.parse().ok()?;
-        let matched = policy.matching_in(self.service.as_deref(), &method, &self.path);
-        (!matched.settings.is_exempt).then_some(&**matched.settings)
+        Some(policy.matching_in(self.service.as_deref(), &self.method.parse().ok()?, &self.path))
+    }
+
+    /// The settings of [`Self::operation`], or `None` if the policy exempts the route.
+    pub(super) fn settings<'a>(&'a self, policy: &'a Policy) -> Option<&'a OperationSettings> {
+        let settings = self.operation(policy)?.settings;
+        (!settings.is_exempt).then_some(&**settings)
     }
 }
 
@@ -74,7 +172,7 @@ fn masked(path: &str) -> String {
     let mut masked = String::new();
     let mut parameters = 0;
     for segment in normalize_path(path).split('/').skip(1) {
-        let shown = if matches!(segment, "" | "-" | "_" | "~") || is_name(segment) {
+        let shown = if is_shown(segment) {
             segment.to_owned()
         } else {
             parameters += 1;
@@ -91,10 +189,19 @@ fn masked(path: &str) -> String {
 /// Keeps a custom method, as in `7:cancel`, because it selects the handler.
 fn parameter(segment: &str, number: usize) -> String {
     let name = if number == 1 { "{id}".to_owned() } else { format!("{{id{number}}}") };
-    match segment.rsplit_once(':') {
-        Some((id, verb)) if !id.is_empty() && is_word(verb) => format!("{name}:{verb}"),
-        _ => name,
+    match custom_method(segment) {
+        Some(verb) => format!("{name}:{verb}"),
+        None => name,
     }
+}
+
+fn custom_method(segment: &str) -> Option<&str> {
+    let (id, verb) = segment.rsplit_once(':')?;
+    (!id.is_empty() && is_word(verb)).then_some(verb)
+}
+
+fn is_shown(segment: &str) -> bool {
+    matches!(segment, "" | "-" | "_" | "~") || is_name(segment)
 }
 
 fn is_name(segment: &str) -> bool {

@@ -42,6 +42,18 @@ pub(crate) enum Symptom {
     NoReferences,
     /// A route that admits guests has stored a response that seems to hold a credential.
     StoredCredential,
+    /// A `money` operation ran without a key.
+    KeylessPayment,
+    /// A stored response set a cookie that its client needs. It gets advice after a replay.
+    LostCookie { status: u16 },
+    /// A proxy's 404 was stored.
+    Unrouted,
+    /// A response was stored that asks the edge to send its request elsewhere.
+    Rerouted { status: u16, is_empty: bool },
+    /// A key came again with another credential.
+    OtherCredential,
+    /// A worker's key belongs to another operation.
+    KeyCollision,
 }
 
 impl Symptom {
@@ -64,6 +76,28 @@ impl Symptom {
             Self::UnlistedCredential { .. } => "unlisted-credential",
             Self::NoReferences => "no-references",
             Self::StoredCredential => "stored-credential",
+            Self::KeylessPayment => "keyless-payment",
+            Self::LostCookie { .. } => "lost-cookie",
+            Self::Unrouted => "stored-no-route",
+            Self::Rerouted { .. } => "stored-reroute",
+            Self::OtherCredential => "other-credential",
+            Self::KeyCollision => "key-collision",
+        }
+    }
+
+    /// The part of the manual that explains it.
+    pub(crate) fn manual(&self) -> &'static str {
+        match self {
+            Self::StoredRefusal { .. } | Self::Unrouted | Self::Rerouted { .. } => {
+                "docs/guides/advice.md#refusals-that-were-stored"
+            }
+            Self::UnlistedCredential { .. } | Self::OtherCredential => {
+                "docs/guides/advice.md#advice-about-callers"
+            }
+            Self::StoredCredential | Self::LostCookie { .. } => {
+                "docs/guides/advice.md#logins-and-baskets"
+            }
+            _ => "docs/guides/advice.md#cures",
         }
     }
 }

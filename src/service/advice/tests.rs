@@ -4,6 +4,8 @@ use http::Method;
 use protocol::{Millis, Timestamp};
 
 use super::ledger::{Ledger, ROUTES_PER_KIND};
+use super::routes::{PERIOD, REPORT_BYTES_MAX, ROWS_MAX, Table};
+use super::site::SiteRef;
 use super::*;
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
@@ -38,6 +40,8 @@ fn lines_are_valid_and_end_their_advice() {
         (Symptom::LargeResponse, 1 << 20, r#"max_snapshot = "1MiB""#),
         (Symptom::JsonRpcId, 0, r#"profile = "json-rpc""#),
         (Symptom::NoReferences, 0, "references = ["),
+        (Symptom::KeylessPayment, 0, "required = true"),
+        (Symptom::Unrouted, 0, r#"store = { "500" = "unknown", "404" = "release" }"#),
         (Symptom::UnlistedCredential { sent: Vec::new() }, 0, r#"tenant = "app""#),
     ] {
         let before = policy(base);
@@ -61,7 +65,9 @@ fn advice_never_guesses_which_cookie_holds_the_session() {
     };
 
     assert!(lines("rotating", "actor=1; csrftoken=2").unwrap().ends_with(r#""cookie:actor"]"#));
-    for cookies in ["_fbp=1; _ga=1; _gid=1; actor=1", "_trackerSession=1; actor=1"] {
+    assert!(lines("rotating", "_fbp=1; _ga=1; actor=1").unwrap().ends_with(r#""cookie:actor"]"#));
+    assert!(lines("rotating", "_ga=1; AWSALB=1; csrftoken=2").unwrap().contains("tenant = "));
+    for cookies in ["seen=1; actor=1", "_trackerSession=1; actor=1"] {
         assert!(lines("rotating", cookies).unwrap().ends_with(r#""header:cookie"]"#), "{cookies}");
         assert_eq!(lines("stable", cookies), None);
     }
@@ -202,4 +208,91 @@ fn reports_are_summed_and_unknown_symptoms_skipped() {
 
     let [advice] = &sum.advice(&policy)[..] else { panic!("one symptom remains") };
     assert_eq!((advice.tally.count, advice.tally.measure), (2, 300_000));
+}
+
+#[test]
+fn lines_for_one_setting_agree_so_that_none_undoes_another() {
+    let policy = policy("[auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'");
+    let sent = |name: &str| Symptom::UnlistedCredential { sent: vec![name.to_owned()] };
+    let misspelled = |name: &str| Symptom::MisspelledKey { header: name.to_owned() };
+    for (one, (path, other), expected) in [
+        (sent("cookie:sid"), ("/b", sent("header:x-token")), r#""cookie:sid", "header:x-token"]"#),
+        (misspelled("a-key"), ("/b", misspelled("b-key")), r#""a-key", "b-key"]"#),
+        (LOCKED, ("/orders/7/pay", Symptom::Unrouted), r#""404" = "release", "409" = "release""#),
+    ] {
+        let mut ledger = seen(&policy, one, 0);
+        ledger.count((site(&policy, path), other), 0, NOW);
+        let lines = ledger.advice(&policy).into_iter().map(|advice| advice.entry.lines.unwrap());
+        let [first, second] = &Vec::from_iter(lines)[..] else { panic!("two entries") };
+        assert!(first == second && first.contains(expected), "{first}\n{second}");
+    }
+}
+
+#[test]
+fn route_for_guests_gets_advice_on_an_api_key_but_none_on_cookies() {
+    for (mode, has_line) in [("rotating", true), ("stable", false), ("mixed", false)] {
+        let auth = format!("[auth.passthrough]\ntenant = 'a'\ncredentials = '{mode}'\n");
+        let policy = policy(&(auth + "[defaults]\ntenant = 'a'"));
+        let advice = |sent: &[&str]| {
+            let sent = sent.iter().map(|name| (*name).to_owned()).collect();
+            seen(&policy, Symptom::UnlistedCredential { sent }, 0).advice(&policy).pop()
+        };
+        assert!(advice(&["cookie:basket"]).is_none());
+
+        let entry = advice(&["header:x-api-key", "header:cookie", "cookie:basket"]).unwrap().entry;
+        assert!(entry.symptom.ends_with(r#"["header:x-api-key"]."#), "{entry:?}");
+        let line = entry.lines.map(|lines| lines.ends_with(r#"ion", "header:x-api-key"]"#));
+        assert_eq!(line, has_line.then_some(true));
+    }
+}
+
+fn count_request(table: &mut Table, policy: &Policy, path: &str, is_unprotected: bool) {
+    let settings = policy.matching(&Method::POST, path).settings;
+    table.row(SiteRef::new(settings, None, "POST", path)).update(|counts| {
+        counts.requests += 1;
+        counts.unprotected += u64::from(is_unprotected);
+    });
+}
+
+#[test]
+fn paths_share_a_row_only_if_they_have_one_site() {
+    let policy = policy("");
+    let mut table = Table::default();
+    for path in ["/users/%61nn/pay", "/users/7/pay", "/users/8/pay", "/users/9:close/pay"] {
+        count_request(&mut table, &policy, path, false);
+    }
+    let rows = table.read(NOW).into_iter().map(|(site, counts)| (site.path, counts.requests));
+    let expected = [("/users/ann/pay", 1), ("/users/{id}/pay", 2), ("/users/{id}:close/pay", 1)];
+    assert_eq!(Vec::from_iter(rows), expected.map(|(path, count)| (path.to_owned(), count)));
+}
+
+#[test]
+fn flood_of_paths_is_bounded_and_loses_no_count() {
+    let policy = policy("[[operation]]\nmatch = 'POST /pay'");
+    let mut table = Table::default();
+    count_request(&mut table, &policy, "/basket", true);
+    for number in 0..1000 {
+        let version = format!("/a-long-path-that-a-scanner-has-made-up/v{number}");
+        count_request(&mut table, &policy, &version, false);
+    }
+    count_request(&mut table, &policy, "/pay", true);
+    table.upkeep(NOW);
+    count_request(&mut table, &policy, "/later", true);
+    let local = table.read(NOW);
+    assert!(local.len() <= ROWS_MAX + 2);
+
+    let values = routes::to_values(&local);
+    assert!(values.keys().map(String::len).sum::<usize>() < REPORT_BYTES_MAX + 1024);
+    let mut shared = Ledger::default();
+    assert!(shared.merge(&values, true) && !shared.merge(&[].into(), true));
+    assert!(shared.routes.len() < local.len());
+    assert_eq!(shared.routes.values().map(|counts| counts.requests).sum::<u64>(), 1003);
+    for path in ["/basket", "/pay", "/later"] {
+        assert_eq!(shared.routes[&site(&policy, path)].unprotected, 1, "{path}");
+    }
+
+    table.upkeep(NOW.plus(PERIOD));
+    assert!(table.read(NOW).contains_key(&site(&policy, "/pay")));
+    table.upkeep(NOW.plus(PERIOD.times(2)));
+    assert!(table.read(NOW).is_empty());
 }

@@ -1,7 +1,7 @@
 // Visits every page by keyboard, with markup in the data, and checks each with axe.
 
 const assert = require("node:assert/strict");
-const { check, click, follow, run, see } = require("./browser.cjs");
+const { capture, check, click, follow, run, see } = require("./browser.cjs");
 
 async function operations(page, press) {
   // Real counts expire after a minute, so the order is checked with fixed ones.
@@ -88,6 +88,7 @@ run(async (signIn, [address]) => {
   await page.locator("dialog").waitFor({ state: "detached" });
 
   await press("j", "x", "c");
+  await see(page, "orders usually answers 200");
   await page.getByLabel("Reason").fill("<img src=x>");
   await page.getByRole("textbox", { name: "Body" }).fill('{"note":"{{/long}}"}');
   await click(page, "Complete 2 records");
@@ -112,6 +113,15 @@ run(async (signIn, [address]) => {
   await check(page, "record.resolve");
   await follow(page, "Advice");
   await check(page, "PUT /messages/{id}");
+  await see(page.getByRole("row", { name: "POST /typo" }), "attention");
+  await capture(page, "advice");
+  await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
+  await click(page, "Copy the lines");
+  await see(page, "Copied");
+  assert.match(await page.evaluate(() => navigator.clipboard.readText()), /\nheaders = \[/);
+  await follow(page, "Read in the manual");
+  await check(page, "Declines and validation errors");
+  await capture(page, "manual");
   await click(page, "Sign out");
   assert.equal(await page.evaluate(() => sessionStorage.length), 0);
 });

@@ -6,6 +6,7 @@ mod api;
 mod findings;
 mod own_keys;
 mod recipes;
+mod report;
 mod signs;
 
 use http::Method;

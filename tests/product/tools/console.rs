@@ -53,10 +53,14 @@ fn pages_are_accessible_work_by_keyboard_and_show_markup_as_text() {
             .await;
         let keyed = [("idempotency-key", "k")];
         http::send(gateway, Method::PUT, "/messages/7", &keyed, "").await.unwrap();
+        Order::new("usual").path("/orders?status=200").deliver(gateway).await;
+        let misspelled = [("x-idempotency-key", "k")];
+        http::send(gateway, Method::POST, "/typo", &misspelled, "").await.unwrap();
         browser.run(&[cluster.api(0)]).await;
         for order in &orders {
             let expected = format!(r#"{{"id":12345678901234567891,"note":{note}}}"#);
-            assert_eq!(order.deliver(gateway).await.text(), expected);
+            let replay = order.deliver(gateway).await;
+            assert_eq!((replay.status.as_u16(), replay.text()), (200, expected));
         }
     });
 }

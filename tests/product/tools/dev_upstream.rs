@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::access::passthrough_auth::post;
-use crate::support::http::Order;
-use crate::support::run;
+use crate::support::http::{Order, send};
 use crate::support::upstream::Upstream;
+use crate::support::{run, until};
 
 const ALICE: (&str, &str) = ("authorization", "Bearer alice");
 const OLD_COOKIE: (&str, &str) = ("cookie", "session=1");
@@ -30,6 +30,7 @@ impl Dev {
             .current_dir(folder)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
+            .stderr(fs::File::create(folder.join("stderr")).unwrap())
             .spawn()
             .unwrap();
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines().map(Result::unwrap);
@@ -44,6 +45,26 @@ impl Drop for Dev {
         drop(self.process.kill());
         drop(self.process.wait());
     }
+}
+
+#[test]
+fn dev_prints_the_report_and_each_explanation_once() {
+    run(async {
+        let (upstream, folder) = (Upstream::start().await, tempfile::tempdir().unwrap());
+        let dev = Dev::start(folder.path(), &upstream, &[]);
+        let printed = || fs::read_to_string(folder.path().join("stderr")).unwrap();
+
+        for path in ["/first", "/second"] {
+            let headers = [("x-idempotency-key", "k")];
+            send(dev.gateway, http::Method::POST, path, &headers, "").await.unwrap();
+            let row = format!("! POST {path}");
+            until("the table has the route", async || printed().contains(&row)).await;
+        }
+        for explanation in ["Each retry of such a request", "It ran unprotected, so"] {
+            let words = Vec::from_iter(printed().split_whitespace().map(str::to_owned)).join(" ");
+            assert_eq!(words.matches(explanation).count(), 1, "{}", printed());
+        }
+    });
 }
 
 #[test]

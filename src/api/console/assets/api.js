@@ -121,8 +121,15 @@ export async function whoami() {
   return admin;
 }
 
-/** @type {() => Promise<AdviceList>} */
-export const advice = () => call("policy/advice");
+/** @type {(query?: Record<string, string>) => Promise<AdviceList>} */
+export const advice = (query = {}) => call(withQuery("policy/advice", query));
+
+/** @param {string} page Its path in the repository. */
+export async function manual(page) {
+  const response = /^docs\/[\w/-]+\.md$/.test(page) ? await fetch(`/console/${page}`) : null;
+  if (!response?.ok) throw new ApiError(404, "The console does not have this page of the manual.");
+  return response.text();
+}
 
 /** @type {() => Promise<OperationList>} */
 export const operations = () => call("operations");

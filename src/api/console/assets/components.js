@@ -179,10 +179,27 @@ export function openDialog(title, content) {
 /** @param {string | null} [value] */
 export function copyable(value) {
   if (!value) return null;
-  const copy = () =>
-    navigator.clipboard
-      .writeText(value)
-      .then(() => "Copied", message)
-      .then(toast);
-  return h("span.copyable", {}, code(value), isSecureContext && iconButton("copy", "Copy", copy));
+  const button = isSecureContext && iconButton("copy", "Copy", () => copy(value));
+  return h("span.copyable", {}, code(value), button);
 }
+
+/** @type {(text: string, label: string) => Element} */
+export function copyableBlock(text, label) {
+  /** @param {Event} event */
+  const onclick = ({ currentTarget }) => {
+    if (isSecureContext) return copy(text);
+    // A page without TLS cannot use the clipboard.
+    const lines = /** @type {Element} */ (currentTarget).previousElementSibling;
+    if (lines) getSelection()?.selectAllChildren(lines);
+    toast("Selected. Copy it with your keyboard.");
+  };
+  const attributes = { type: "button", title: label, "aria-label": label, onclick };
+  return h("div.copyable", {}, block(text), h("button.quiet", attributes, icon("copy")));
+}
+
+/** @param {string} text */
+const copy = (text) =>
+  navigator.clipboard
+    .writeText(text)
+    .then(() => "Copied", message)
+    .then(toast);

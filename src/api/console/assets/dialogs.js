@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { code, field, input, notice, toast } from "./components.js";
 import { confirm } from "./confirm.js";
-import { h } from "./dom.js";
+import { find, h } from "./dom.js";
 import { message, plural, utc } from "./format.js";
 import { LOOKUPS, mayBePending } from "./record-state.js";
 import { OWN_KEYS, abandon, describeFinding, pause, resume } from "./repairs.js";
@@ -11,6 +11,13 @@ import { draft, encode, httpText, placeholders } from "./template.js";
 
 /** @typedef {import("./confirm.js").Action} Action */
 /** @typedef {import("./confirm.js").Form} Form */
+/** @typedef {(records: AdminRecord[]) => Action | Promise<Action>} ActionOn */
+
+/** What Complete proposes for a route that no running process has seen succeed. */
+const CREATED = 201;
+
+/** How long Complete waits to learn a route's usual status. */
+const USUAL_STATUS_TIMEOUT_MS = 3000;
 
 /**
  * The buttons for the actions that apply to `records`.
@@ -22,7 +29,7 @@ export function actionButtons(context, records) {
   const tenants = context.admin.operator_tenants;
   const foreign = tenants && records.find((it) => !tenants.includes(it.tenant));
   if (foreign) return h("span.muted", {}, `You cannot change records of ${foreign.tenant}`);
-  /** @type {(label: string, action: typeof release, on: AdminRecord[], key?: string) => Element} */
+  /** @type {(label: string, action: ActionOn, on: AdminRecord[], key?: string) => Element} */
   const button = (label, action, on, key) =>
     h(
       "button",
@@ -30,7 +37,11 @@ export function actionButtons(context, records) {
         "data-key": label,
         "aria-keyshortcuts": key,
         disabled: on.length === 0,
-        onclick: () => confirm(action(on), on, context.refresh),
+        onclick: async () => {
+          const chosen = await action(on);
+          // The user may have clicked again, or left the page, in the meantime.
+          if (context.isOpen() && !find("dialog")) confirm(chosen, on, context.refresh);
+        },
       },
       label,
     );
@@ -72,8 +83,25 @@ function lookUpButton(context, record) {
   return h("button", { "data-key": "lookup", onclick }, "Look up now");
 }
 
-/** @type {(records: AdminRecord[]) => Action} */
-function complete(records) {
+/**
+ * The status with which the record's route most often succeeds. An admin who is limited to tenants
+ * cannot read the statistics.
+ * @type {(record: AdminRecord) => Promise<Maybe<number>>}
+ */
+function usualStatus({ operation }) {
+  if (!operation) return Promise.resolve(null);
+  const status = api.advice({ operation }).then(
+    ({ routes }) => routes?.[0]?.usual_status,
+    () => null,
+  );
+  const timeout = new Promise((resolve) => setTimeout(resolve, USUAL_STATUS_TIMEOUT_MS));
+  return Promise.race([status, timeout.then(() => null)]);
+}
+
+/** @type {(records: AdminRecord[]) => Promise<Action>} */
+async function complete(records) {
+  const usual = await usualStatus(records[0]);
+  const status = String(usual ?? CREATED);
   const names = [...placeholders(records[0]).keys()].map((name) => [" ", code(`{{${name}}}`)]);
   /** @type {(record: AdminRecord, form: Form) => ResponseView} */
   const response = (record, form) => encode(draft(form, record));
@@ -93,7 +121,7 @@ function complete(records) {
         {},
         field(
           "Status",
-          input("status", "201", { type: "number", min: 200, max: 599, required: true }),
+          input("status", status, { type: "number", min: 200, max: 599, required: true }),
         ),
         field(
           "Headers, one per line",
@@ -104,6 +132,7 @@ function complete(records) {
           ),
         ),
       ),
+      usual && h("small.muted", {}, `${records[0].operation} usually answers ${usual}.`),
       field("Body", h("textarea", { name: "body", rows: 3, spellcheck: "false", autofocus: true })),
       h("small.muted", {}, "Insert a record's own values with", names),
     ],

@@ -8,6 +8,7 @@ import { handleShortcut, showShortcuts } from "./keyboard.js";
 import { ADVICE_PATH, advicePage } from "./pages/advice.js";
 import { AUDIT_PATH, auditPage } from "./pages/audit.js";
 import { clusterPage } from "./pages/cluster.js";
+import { MANUAL_PATH, manualPage } from "./pages/manual.js";
 import { operationsPage } from "./pages/operations.js";
 import { overviewPage } from "./pages/overview.js";
 import { queuePage } from "./pages/queue.js";
@@ -32,6 +33,9 @@ const PAGES = /** @type {const} */ ([
 
 /** It is opened by the search box, and has no link of its own. */
 const SEARCH = { path: SEARCH_PATH, title: "Search", open: searchPage };
+
+/** Other pages link to its sections. */
+const MANUAL = { path: MANUAL_PATH, title: "Manual", open: manualPage };
 
 const root = /** @type {HTMLElement} */ (find("#app"));
 
@@ -82,7 +86,8 @@ function showSignIn(problem = "") {
 function openPage(admin) {
   const hash = location.hash;
   const [path] = hash.split("?");
-  const page = [...pagesOf(admin), SEARCH].find((it) => it.path === path) ?? pagesOf(admin)[0];
+  const pages = [...pagesOf(admin), SEARCH, MANUAL];
+  const page = pages.find((it) => it.path === path) ?? pages[0];
   const params = Object.fromEntries(new URLSearchParams(hash.slice(path.length)));
   /** @type {PageContext} */
   const context = (current = { admin, params, redraw, refresh, isOpen: () => current === context });

@@ -6,6 +6,7 @@
 //! includes the routes that an entry does not mention, because its lines can change those too.
 
 mod cases;
+mod jobs;
 mod paste;
 mod retries;
 mod shop;

@@ -172,7 +172,7 @@ fn proxy_whose_503_frees_a_key_is_found() {
         let name = "proxy's 503 after the handler";
         let cure = line(&before, name, "ran twice")["cure"].as_str().unwrap();
         assert!(cure.contains("gateway.answers_from=proxy"), "{cure}");
-        line(&after, name, "would wait for an operator");
+        line(&after, name, "would be blocked until its key expires");
         assert_no_finding(&after);
     });
 }

@@ -1,31 +1,134 @@
-// Where the policy does not fit the traffic, by route.
+// What happened to the requests of each route, and the cures for what failed.
 
 import * as api from "../api.js";
-import { ago, badge, block, card, empty, facts, pageHeader } from "../components.js";
+import { ago, badge, card, cells, copyableBlock, empty, facts } from "../components.js";
+import { notice, pageHeader, table } from "../components.js";
 import { h } from "../dom.js";
-import { plural } from "../format.js";
+import { integer, plural, sum } from "../format.js";
+import { manualLink } from "./manual.js";
 
 export const ADVICE_PATH = "#/advice";
+
+const REPORT_SECTION = "docs/guides/advice.md#what-needs-attention";
+const COLUMNS = [
+  "Route",
+  "Requests",
+  "With key",
+  "Executions",
+  "Replays",
+  "Refusals",
+  "Stored errors",
+  "Left out of replays",
+];
 
 /** @type {() => PageLoader} */
 export function advicePage() {
   return async () => {
-    const { advice } = await api.advice();
+    const { advice, routes: reported, uncounted_processes: uncounted } = await api.advice();
+    const routes = reported ?? [];
+    const findings = routes.flatMap(({ route, findings }) =>
+      findings.map((finding) => ({ route, ...finding })),
+    );
+    const byKind = Map.groupBy(findings, ({ code }) => code);
+    const byExplanation = Map.groupBy(advice, ({ remedy, condition }) => remedy + condition);
+
     return () => [
-      pageHeader("Advice", "Where the active policy does not fit the traffic of any gateway"),
-      advice.length
-        ? advice.map(adviceCard)
-        : empty("check", "No advice", "The policy fits the requests that the gateways have seen."),
+      pageHeader("Advice", "What happened to the writes of each route, in the last day at most"),
+      Boolean(uncounted) &&
+        notice("warn", `Processes of an earlier release count no requests (${uncounted}).`),
+      routes.length
+        ? routesCard(routes)
+        : empty("routes", "No requests", "No write has been counted. Reads never are."),
+      [...byKind.values()].map(findingCard),
+      [...byExplanation.values()].map(adviceCard),
     ];
   };
 }
 
-/** @param {AdviceView} advice */
-function adviceCard({ route, code, count, last_seen_at, symptom, cost, remedy, lines, condition }) {
+/** @param {RouteView[]} routes */
+function routesCard(routes) {
+  const requests = plural(sum(routes.map((route) => route.requests)), "request");
+  const flagged = routes.filter((route) => route.needs_attention).length;
+  const attention = flagged ? `${integer(flagged)} need${flagged === 1 ? "s" : ""}` : "None needs";
   return card(
-    [route, " ", badge("warn", code)],
-    h("small", {}, `Seen ${plural(count, "time")}, last `, ago(last_seen_at)),
-    facts({ Symptom: symptom, "Cost to clients": cost, Remedy: remedy, Condition: condition }),
-    lines && block(lines),
+    `${requests} to ${plural(routes.length, "route")}`,
+    `${attention} attention`,
+    table("Requests by route", COLUMNS, routes.map(routeRow)),
+  );
+}
+
+/** @param {RouteView} route */
+function routeRow(route) {
+  /** @param {string[]} items */
+  const listed = (items) => (items.length ? items.map((item) => h("div", {}, item)) : "–");
+  /** @param {Record<string, number>} counts */
+  const counted = (counts) =>
+    listed(Object.entries(counts).map(([name, count]) => `${name} (${integer(count)})`));
+
+  const marks = [
+    route.needs_attention && badge("warn", "attention"),
+    route.money && badge("accent", "money"),
+    route.shadow && badge("neutral", "shadow"),
+  ];
+  const name = route.name ? `${route.route} (${route.name})` : route.route;
+  return h(
+    "tr",
+    { "data-key": route.route },
+    cells([
+      [h("div", {}, name), marks.map((mark) => mark && [mark, " "])],
+      integer(route.requests),
+      // It rounds down, so that 100% means every request.
+      route.requests ? `${Math.floor((100 * route.keyed) / route.requests)}%` : "–",
+      integer(route.executions),
+      integer(route.replays),
+      counted(route.refusals),
+      counted(route.stored_errors),
+      listed(route.omitted_headers),
+    ]),
+  );
+}
+
+/** @param {Array<RouteFinding & {route: string}>} findings Of one kind. */
+function findingCard(findings) {
+  const [{ code, meaning }] = findings;
+  return card(
+    badge("warn", code),
+    manualLink(REPORT_SECTION),
+    findings.map(({ route, seen }) => h("p", {}, h("strong", {}, route), ": ", seen)),
+    h("p.muted", {}, meaning),
+  );
+}
+
+/** @param {AdviceView[]} entries With one remedy and one condition. */
+function adviceCard(entries) {
+  const [{ code, manual, remedy, condition }] = entries;
+  /** @type {(read: (entry: AdviceView) => Maybe<string>) => string[]} */
+  const distinct = (read) => [...new Set(entries.map((entry) => read(entry) ?? ""))].filter(Boolean);
+  const symptoms = distinct((entry) => entry.symptom);
+  const commands = distinct((entry) => entry.commands);
+
+  const routes = entries.map(({ route, count, last_seen_at, symptom }) =>
+    h(
+      "p",
+      {},
+      h("strong", {}, route),
+      `: seen ${plural(count, "time")}, last `,
+      ago(last_seen_at),
+      symptoms.length > 1 && `. ${symptom}`,
+    ),
+  );
+  return card(
+    badge("warn", code),
+    manual && manualLink(manual),
+    routes,
+    facts({
+      Symptom: symptoms.length === 1 && symptoms[0],
+      "Cost to clients": distinct((entry) => entry.cost).join(" "),
+      Remedy: remedy,
+      Condition: condition,
+    }),
+    distinct((entry) => entry.lines).map((lines) => copyableBlock(lines, "Copy the lines")),
+    commands.length > 0 && h("p", {}, "Once that change is active, free the keys:"),
+    commands.map((text) => copyableBlock(text, "Copy the commands")),
   );
 }

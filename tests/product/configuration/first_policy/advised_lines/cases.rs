@@ -37,7 +37,7 @@ pub(super) enum Advice {
 }
 
 /// Each variant of `Symptom`, with the code, the path and the advice of its plainest case.
-const SYMPTOMS: [(&str, &str, &str, Advice); 17] = [
+const SYMPTOMS: [(&str, &str, &str, Advice); 22] = [
     ("StoredRefusal", "stored-refusal", "/locked", Advice::Lines),
     ("RoutineRetryAfter", "routine-retry-after", "/limited", Advice::None),
     ("BufferedStream", "buffered-stream", "/chat", Advice::Lines),
@@ -55,7 +55,15 @@ const SYMPTOMS: [(&str, &str, &str, Advice); 17] = [
     ("UnlistedCredential", "unlisted-credential", "/login", Advice::Lines),
     ("NoReferences", "no-references", "/refunds", Advice::Lines),
     ("StoredCredential", "stored-credential", "/login", Advice::Lines),
+    ("KeylessPayment", "keyless-payment", "/donations", Advice::Lines),
+    ("LostCookie", "lost-cookie", "/signin", Advice::Text),
+    ("Unrouted", "stored-no-route", "/deployed", Advice::Lines),
+    ("Rerouted", "stored-reroute", "/regional", Advice::Lines),
+    ("OtherCredential", "other-credential", "/resigned", Advice::Text),
 ];
+
+/// No world has workers, so `jobs` applies the lines of this one.
+const OF_WORKERS: &str = "KeyCollision";
 
 pub(super) struct Case {
     pub(super) code: &'static str,
@@ -77,7 +85,8 @@ pub(super) fn catalogue() -> BTreeSet<&'static str> {
 }
 
 pub(super) fn covered() -> BTreeSet<&'static str> {
-    SYMPTOMS.map(|(name, ..)| name).into_iter().chain(PROBED.map(|(name, _)| name)).collect()
+    let symptoms = SYMPTOMS.map(|(name, ..)| name).into_iter().chain([OF_WORKERS]);
+    symptoms.chain(PROBED.map(|(name, _)| name)).collect()
 }
 
 pub(super) fn of_traffic(world: &World) -> Vec<Case> {
@@ -101,8 +110,13 @@ pub(super) fn of_traffic(world: &World) -> Vec<Case> {
             let advice = if admits_guests { advice } else { Advice::None };
             Case { stranger: Some(&[]), needs_guests: true, ..case(code, path, advice) }
         }
+        "OtherCredential" if world.kind != Kind::Rotating => case(code, path, Advice::None),
         _ => case(code, path, advice),
     }));
+    cases.push(case("stored-reroute", "/replica", Advice::Lines));
+    // After an effect, these routes send what a rule would take for their refusal.
+    cases.push(case("stored-no-route", "/vanished", Advice::Text));
+    cases.push(case("stored-reroute", "/silent", Advice::Text));
     cases.push(unlisted("/balanced", &[("cookie", "balancer=0")], extends_from));
     cases.push(unlisted("/signed", &[("x-signature", "0")], extends_from));
     if world.is_crowded {

@@ -29,11 +29,12 @@ struct Action<'a> {
     path: &'a str,
     key: String,
     caller: &'a str,
+    sends_key: bool,
 }
 
 impl<'a> Action<'a> {
     fn new(path: &'a str, caller: &'a str) -> Self {
-        Self { method: Method::POST, path, key: fresh_key(), caller }
+        Self { method: Method::POST, path, key: fresh_key(), caller, sends_key: true }
     }
 
     /// Its name at the API.
@@ -64,6 +65,17 @@ fn one(name: &'static str, value: impl ToString) -> Headers {
     vec![(name, value.to_string())]
 }
 
+/// How a route refuses a request before it runs. After the advice, each must free the key.
+fn refusals(path: &str) -> &'static [&'static str] {
+    match path {
+        // The second is one that the policy has released all along.
+        "/locked" => &["locked", "busy"],
+        "/deployed" | "/vanished" => &["unrouted"],
+        "/regional" | "/replica" | "/silent" => &["read-only"],
+        _ => &[],
+    }
+}
+
 /// The headers that differ in each attempt. The first has no cookie of the load balancer yet.
 fn varying(attempt: u64, session: Option<&str>) -> Headers {
     let names = ["x-signature", "x-timestamp", "x-request-id"];
@@ -82,7 +94,8 @@ impl Retries<'_> {
     async fn post(&self, action: &Action<'_>, headers: &Headers, body: String) -> HttpResponse {
         let name = action.name();
         let mut all = Vec::from_iter(headers.iter().map(|(name, value)| (*name, value.as_str())));
-        all.extend([(action.key_header(), action.key.as_str()), ("x-action", name.as_str())]);
+        all.extend(action.sends_key.then(|| (action.key_header(), action.key.as_str())));
+        all.push(("x-action", name.as_str()));
         all.push(("content-type", "application/json"));
         loop {
             let method = action.method.clone();
@@ -97,14 +110,21 @@ impl Retries<'_> {
 
     /// Sends the requests that show a case's symptom.
     pub(super) async fn cause(&self, case: &Case) {
-        let action = Action { method: case.method(), ..Action::new(case.path, "ann") };
+        let sends_key = case.code != "keyless-payment";
+        let action = Action { method: case.method(), sends_key, ..Action::new(case.path, "ann") };
         let mut headers = match case.stranger {
             Some(sent) => sent.iter().flat_map(|(name, value)| one(name, value)).collect(),
             None => self.world.credential("ann", 0),
         };
         let mut body = action.body(1);
         match case.path {
-            "/locked" => headers.extend(one("x-manner", "locked")),
+            "/replica" | "/vanished" | "/silent" => {
+                self.post(&Action::new(case.path, "ann"), &headers, body.clone()).await;
+                headers.extend(one("x-manner", refusals(case.path)[0]));
+            }
+            "/locked" | "/deployed" | "/regional" => {
+                headers.extend(one("x-manner", refusals(case.path)[0]));
+            }
             "/slow" | "/feed" => headers.extend(one("x-manner", "slow")),
             // The gateway refuses these by their declared length.
             "/resumed" | "/upload" => {
@@ -115,9 +135,13 @@ impl Retries<'_> {
         }
 
         self.post(&action, &headers, body).await;
-        if case.code == "json-rpc-id" {
-            self.post(&action, &headers, action.body(2)).await;
-        }
+        let (headers, call_id) = match case.code {
+            "json-rpc-id" => (headers, 2),
+            "lost-cookie" => (headers, 1),
+            "other-credential" => (self.world.credential("ann", 1), 1),
+            _ => return,
+        };
+        self.post(&action, &headers, action.body(call_id)).await;
     }
 
     /// Sends an attempt with a user's token.
@@ -156,12 +180,9 @@ impl Retries<'_> {
 
     async fn as_program(&self, path: &str, is_shared: bool) -> Vec<String> {
         let action = Action::new(path, "ann");
-        if path == "/locked" {
-            // Both refusals must free the key: the advised one, and the one that the policy had.
-            for manner in ["locked", "busy"] {
-                let headers = [self.world.credential("ann", 0), one("x-manner", manner)];
-                self.post(&action, &headers.concat(), action.body(1)).await;
-            }
+        for manner in refusals(path) {
+            let headers = [self.world.credential("ann", 0), one("x-manner", manner)];
+            self.post(&action, &headers.concat(), action.body(1)).await;
         }
         for attempt in 0..3 {
             self.attempt(&action, attempt).await;

@@ -81,6 +81,11 @@ async fn execute(State(shop): State<Shop>, head: Parts, _body: Bytes) -> Respons
         return StatusCode::FORBIDDEN.into_response();
     } else if manner == "locked" {
         return (StatusCode::CONFLICT, [("retry-after", "1")]).into_response();
+    } else if manner == "unrouted" {
+        return (StatusCode::NOT_FOUND, "404 page not found\n").into_response();
+    } else if manner == "read-only" {
+        let status = if head.uri == "/regional" { StatusCode::CONFLICT } else { StatusCode::OK };
+        return (status, [("fly-replay", "region=ams")]).into_response();
     } else if manner == "busy" {
         return Json(json!({ "status": "RETRY" })).into_response();
     }
@@ -96,6 +101,9 @@ async fn execute(State(shop): State<Shop>, head: Parts, _body: Bytes) -> Respons
         "/archive" => " ".repeat(1_100_000).into_response(),
         "/limited" => ([("retry-after", "1")], Json(receipt)).into_response(),
         "/login" => ([("cache-control", "no-store")], Json(receipt)).into_response(),
+        "/signin" => ([("set-cookie", "visit=1")], Json(receipt)).into_response(),
+        "/vanished" => (StatusCode::NOT_FOUND, Json(receipt)).into_response(),
+        "/silent" => StatusCode::OK.into_response(),
         "/proxied" => StatusCode::SERVICE_UNAVAILABLE.into_response(),
         "/own" => {
             let name = header(&head, "x-own-key").map_or_else(fresh_key, str::to_owned);

@@ -27,6 +27,10 @@ max_execution = '2s'
 match = 'POST /refunds'
 money = true
 [[operation]]
+match = 'POST /donations'
+money = true
+references = []
+[[operation]]
 match = 'POST /batch'
 profile = 'json-rpc'
 [[operation]]

@@ -1,0 +1,113 @@
+//! Turns advice into a unified diff against the policy file.
+
+use std::fs;
+use std::path::{Component, Path};
+
+use similar::{Algorithm, DiffTag, TextDiff, capture_diff_slices};
+use toml_edit::DocumentMut;
+
+use super::merge::merge;
+use crate::api::responses::AdviceView;
+use crate::cli::CliError;
+use crate::config::Policy;
+
+const BYTE_ORDER_MARK: &str = "\u{feff}";
+
+pub(super) struct Patch {
+    /// Empty if nothing changes.
+    pub(super) diff: String,
+    /// The advice whose lines the user has to place, each with the reason.
+    pub(super) left_out: Vec<String>,
+}
+
+impl Patch {
+    /// `text` is the decoded content of `file`.
+    pub(super) fn new(file: &Path, text: &str, advice: &[AdviceView]) -> Result<Self, CliError> {
+        let failed = |cause: String| CliError::Message(format!("{}: {cause}", file.display()));
+        let bytes = fs::read(file).map_err(|error| failed(error.to_string()))?;
+        let original = String::from_utf8(bytes).ok();
+        let original = original.filter(|it| it.strip_prefix(BYTE_ORDER_MARK).unwrap_or(it) == text);
+        let original =
+            original.ok_or_else(|| failed("a diff needs a regular file in UTF-8".to_owned()))?;
+        Self::of(file, &original, advice).map_err(failed)
+    }
+
+    fn of(file: &Path, original: &str, advice: &[AdviceView]) -> Result<Self, String> {
+        let (mark, text) = match original.strip_prefix(BYTE_ORDER_MARK) {
+            Some(text) => (BYTE_ORDER_MARK, text),
+            None => ("", original),
+        };
+        let parsed = text.replace("\r\n", "\n").parse::<DocumentMut>();
+        let mut policy = parsed.map_err(|error| error.message().to_owned())?;
+        let unchanged = policy.to_string();
+
+        // Where two entries have one setting, the later one has the safer or the larger value.
+        let mut left_out = Vec::new();
+        for AdviceView { route, code, entry, .. } in advice {
+            let Some(lines) = &entry.lines else { continue };
+            match with_lines(file, &policy, lines) {
+                Ok(changed) => policy = changed,
+                Err(reason) => left_out.push(format!("{code} on {route}, because {reason}")),
+            }
+        }
+
+        let changed = policy.to_string();
+        if changed == unchanged {
+            return Ok(Self { diff: String::new(), left_out });
+        }
+        let changed = mark.to_owned() + &with_line_ends_of(text, &changed);
+        let name = name_in_diff(file);
+        let lines = TextDiff::from_lines(original, changed.as_str());
+        let diff =
+            lines.unified_diff().header(&format!("a/{name}"), &format!("b/{name}")).to_string();
+        Ok(Self { diff, left_out })
+    }
+}
+
+fn with_lines(file: &Path, policy: &DocumentMut, lines: &str) -> Result<DocumentMut, String> {
+    if lines.starts_with("--") {
+        return Err("they are no part of the policy".to_owned());
+    }
+    let mut changed = policy.clone();
+    merge(&mut changed, lines).ok_or("only you can choose their operation")?;
+
+    match Policy::parse(file, &changed.to_string()) {
+        Ok(_) => Ok(changed),
+        Err(refused) => {
+            let cause = refused.findings.first().map_or("", |finding| finding.message.as_str());
+            Err(format!("they would make the policy invalid: {cause}"))
+        }
+    }
+}
+
+/// The editor writes line feeds only. A line that is unchanged must keep its end, or it would show
+/// in the diff, and a new line gets that of the file's first.
+fn with_line_ends_of(original: &str, changed: &str) -> String {
+    let ended = Vec::from_iter(original.split_inclusive('\n'));
+    let line_end = if ended.first().is_some_and(|it| it.ends_with("\r\n")) { "\r\n" } else { "\n" };
+    let before = Vec::from_iter(original.lines());
+    let after = Vec::from_iter(changed.lines());
+
+    let mut text = String::new();
+    for operation in capture_diff_slices(Algorithm::Myers, &before, &after) {
+        let (tag, old, new) = operation.as_tag_tuple();
+        for line in if tag == DiffTag::Equal { &ended[old] } else { &after[new] } {
+            text += line;
+            if !line.ends_with('\n') {
+                text += line_end;
+            }
+        }
+    }
+    text
+}
+
+/// `git apply` refuses a path that leaves the current directory, and `patch FILE` needs none.
+fn name_in_diff(file: &Path) -> String {
+    let parts = Vec::from_iter(file.components().filter(|part| *part != Component::CurDir));
+    let is_inside = parts.iter().all(|part| matches!(part, Component::Normal(_)));
+    let kept = if is_inside { &parts[..] } else { &parts[parts.len() - 1..] };
+    Vec::from_iter(kept.iter().map(|part| part.as_os_str().to_string_lossy())).join("/")
+}
+
+#[cfg(test)]
+mod tests;

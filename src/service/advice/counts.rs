@@ -1,0 +1,150 @@
+//! What has happened to the requests of one route: numbers, statuses, codes and header names.
+//!
+//! Processes of different releases exchange these, so every field is optional, and none may be
+//! renamed.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::headers::NAME_BYTES_MAX;
+
+/// The API chooses its statuses and headers, so those beyond these limits are not counted.
+const STATUSES_MAX: usize = 24;
+const OMITTED_HEADERS_MAX: usize = 6;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Counts {
+    pub(crate) requests: u64,
+    /// The requests that had a key.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) keyed: u64,
+    /// How often the API got a request, unless its response released the key.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) executions: u64,
+    /// The requests that ran without a record, although the policy does not exempt their route.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) unprotected: u64,
+    /// Those among them whose caller or path the API rejected, as it does a scanner's.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) turned_away: u64,
+    /// The attempts that ended without an outcome.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) unknown: u64,
+    /// The executions of a key and request that had already run under another credential.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) repeated: u64,
+    /// oncegate's own errors, by code.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) refusals: BTreeMap<Cow<'static, str>, u64>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) statuses: BTreeMap<u16, StatusCounts>,
+    /// When the number of requests was last seen to rise.
+    pub(crate) last_seen: Timestamp,
+}
+
+/// The stored responses with one status.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct StatusCounts {
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) stored: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) replayed: u64,
+    /// Those that showed no sign that nothing ran. A rule for the status would release them too.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) ordinary: u64,
+    /// The ordinary ones whose body was empty or was not read. A rule for bodies would catch them.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) bodiless: u64,
+    /// Those that set a cookie which their client is likely to need.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) with_new_cookie: u64,
+    /// The headers that were not stored. A record does not say what it lacks, so the replays of a
+    /// status are taken to lack them all.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) omitted: BTreeSet<String>,
+}
+
+impl Counts {
+    pub(super) fn count_refusal(&mut self, code: &'static str) {
+        *self.refusals.entry(code.into()).or_default() += 1;
+    }
+
+    /// `None` if the route has too many other statuses.
+    pub(super) fn status_mut(&mut self, status: u16) -> Option<&mut StatusCounts> {
+        let fits = self.statuses.len() < STATUSES_MAX || self.statuses.contains_key(&status);
+        fits.then(|| self.statuses.entry(status).or_default())
+    }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        add(&mut self.requests, other.requests);
+        add(&mut self.keyed, other.keyed);
+        add(&mut self.executions, other.executions);
+        add(&mut self.unprotected, other.unprotected);
+        add(&mut self.turned_away, other.turned_away);
+        add(&mut self.unknown, other.unknown);
+        add(&mut self.repeated, other.repeated);
+        self.last_seen = self.last_seen.max(other.last_seen);
+
+        for (code, count) in &other.refusals {
+            add(self.refusals.entry(code.clone()).or_default(), *count);
+        }
+        for (status, counts) in &other.statuses {
+            if let Some(sum) = self.status_mut(*status) {
+                sum.add(counts);
+            }
+        }
+    }
+
+    pub(crate) fn replays(&self) -> u64 {
+        self.statuses.values().map(|status| status.replayed).fold(0, u64::saturating_add)
+    }
+
+    /// The statuses that have been replayed.
+    pub(super) fn replayed(&self) -> impl Iterator<Item = (u16, &StatusCounts)> {
+        let all = self.statuses.iter().map(|(status, counts)| (*status, counts));
+        all.filter(|(_, counts)| counts.replayed > 0)
+    }
+
+    /// The headers that replays have left out.
+    pub(crate) fn omitted_headers(&self) -> BTreeSet<&str> {
+        self.replayed().flat_map(|(_, counts)| &counts.omitted).map(String::as_str).collect()
+    }
+
+    /// The status with which the route most often succeeds.
+    pub(crate) fn usual_status(&self) -> Option<u16> {
+        let successes = self.statuses.range(..400).filter(|(_, counts)| counts.ordinary > 0);
+        successes.max_by_key(|(_, counts)| counts.ordinary).map(|(status, _)| *status)
+    }
+}
+
+impl StatusCounts {
+    pub(super) fn omit(&mut self, header: &str) {
+        // The table shows this one even if the API has filled the list with others.
+        let fits = self.omitted.len() < OMITTED_HEADERS_MAX || header == "set-cookie";
+        if fits && header.len() <= NAME_BYTES_MAX && !self.omitted.contains(header) {
+            self.omitted.insert(header.to_owned());
+        }
+    }
+
+    fn add(&mut self, other: &Self) {
+        add(&mut self.stored, other.stored);
+        add(&mut self.replayed, other.replayed);
+        add(&mut self.ordinary, other.ordinary);
+        add(&mut self.bodiless, other.bodiless);
+        add(&mut self.with_new_cookie, other.with_new_cookie);
+        other.omitted.iter().for_each(|header| self.omit(header));
+    }
+}
+
+fn add(sum: &mut u64, count: u64) {
+    *sum = sum.saturating_add(count);
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
+}

@@ -1,0 +1,265 @@
+//! Every route with a second effect, a lost effect or a failed client stands out in the report.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use http::Response;
+use serde_json::{Value, json};
+
+use super::findings::{AS_LIVE, line, verify};
+use super::*;
+use crate::configuration::namings::apply;
+use crate::replication::standalone_gateways::Gateway;
+use crate::support::console::Admin;
+use crate::support::upstream::{Reply, Upstream, whole};
+use crate::support::{run, until};
+
+const OPERATIONS: &str = "
+[[operation]]
+match = ['POST /pay', 'POST /refund']    # these move money
+money = true
+references = []
+
+[[operation]]
+match = 'POST /basket'
+tenant = 'app'
+
+[[operation]]
+match = 'POST /search'
+protect = false
+";
+
+fn reply(status: u16, headers: &[Header<'_>], body: &'static str) -> Reply {
+    let response = Response::builder().status(status);
+    let response = headers.iter().fold(response, |head, (name, value)| head.header(*name, *value));
+    response.body(whole(body)).unwrap()
+}
+
+async fn write(gateway: SocketAddr, target: &str, headers: &[Header<'_>]) -> HttpResponse {
+    send(gateway, Method::POST, target, headers, "{}").await.unwrap()
+}
+
+/// Sends a request, and retries it as if its response were lost. The target is its key too.
+async fn twice(gateways: [SocketAddr; 2], target: &str, headers: &[Header<'_>]) {
+    for gateway in gateways {
+        write(gateway, target, &[headers, &[("idempotency-key", target)]].concat()).await;
+    }
+}
+
+async fn cluster_for(api: &Upstream, policy: &str) -> Cluster {
+    Setup::single(with_admin(policy), api.address).start().await
+}
+
+async fn report(cluster: &Cluster) -> Value {
+    Admin("ops", cluster.api(0)).get("policy/advice").await
+}
+
+/// Each route that needs attention, in order, with the codes of its findings and its advice.
+fn attention(report: &Value) -> Vec<String> {
+    let all = |list: &Value| list.as_array().unwrap().clone();
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    let routes = all(&report["routes"]).into_iter().filter(|row| row["needs_attention"] == true);
+    let lines = routes.map(|row| {
+        let advice = all(&report["advice"]).into_iter().filter(|it| it["route"] == row["route"]);
+        let codes = all(&row["findings"]).into_iter().chain(advice).map(|it| text(&it["code"]));
+        format!("{}: {}", text(&row["route"]), Vec::from_iter(codes).join(", "))
+    });
+    lines.collect()
+}
+
+/// Runs a shell script with `oncegate` on its path.
+async fn shell(cluster: &Cluster, script: &str) {
+    let binaries = Path::new(env!("CARGO_BIN_EXE_oncegate")).parent().unwrap();
+    let mut command = Command::new("sh");
+    command.args(["-ec", &format!("PATH=$0:$PATH\n{script}")]).arg(binaries);
+    command.current_dir(&cluster.folder);
+    command.env("ONCEGATE_TOKEN", "ops").env("ONCEGATE_API", cluster.api(0).to_string());
+    let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
+    assert!(output.status.success(), "{script}\n{output:?}");
+}
+
+#[test]
+fn failures_stand_out_even_if_the_retry_reaches_another_gateway() {
+    run(async {
+        let api = Upstream::start().await;
+        api.on("/basket", |_, _| reply(200, &[("set-cookie", "basket=hunter2")], "{}"));
+        api.on("/regional", |_, _| reply(200, &[("fly-replay", "region=ams")], ""));
+        api.on("/uploads", |_, _| reply(201, &[("upload-url", "hunter2")], "{}"));
+        let cluster = cluster_for(&api, &first_policy(OPERATIONS)).await;
+        let other = Gateway::start_with(&cluster, &api, "other", "").await;
+        let gateways = [cluster.gateway(0), other.listen];
+
+        for gateway in gateways {
+            write(gateway, "/pay", &[LIVE, ("x-payment-id", "hunter2")]).await;
+            write(gateway, "/users/7/notes", &[LIVE]).await;
+        }
+        twice(gateways, "/basket", &[("cookie", "_ga=hunter2")]).await;
+        let with_api_key = [("x-api-key", "hunter2"), ("cookie", "a=1"), ("idempotency-key", "k")];
+        assert_eq!(write(gateways[0], "/basket", &with_api_key).await.status, 401);
+        for target in ["/regional", "/uploads", "/broken?status=500", "/crashed?drop=after"] {
+            twice(gateways, target, &[LIVE]).await;
+        }
+        for (gateway, credential) in gateways.into_iter().zip([LIVE, REFRESHED]) {
+            write(gateway, "/signed", &[credential, ("idempotency-key", "hunter2")]).await;
+        }
+
+        // The last request has reached the other gateway.
+        until("both gateways have reported", async || {
+            report(&cluster).await.to_string().contains("other-credential")
+        })
+        .await;
+        let report = report(&cluster).await;
+        let expected = [
+            "POST /pay: unprotected, keyless-payment",
+            "POST /basket: refused, incomplete-replay, unlisted-credential, lost-cookie",
+            "POST /broken: replayed-error",
+            "POST /crashed: refused, unknown-outcome",
+            "POST /regional: incomplete-replay, stored-reroute",
+            "POST /signed: refused, other-credential",
+            "POST /uploads: incomplete-replay",
+            "POST /users/{id}/notes: unprotected",
+        ];
+        assert_eq!(attention(&report), expected);
+        assert!(!report.to_string().contains("hunter2"), "{report:#}");
+
+        let printed =
+            cluster.cli(&format!("policy advice --api {}", cluster.api(0))).await.unwrap();
+        let words = Vec::from_iter(printed.split_whitespace()).join(" ");
+        for text in [
+            "! POST /pay (money) 2 0% 2 0 - - -",
+            "! POST /basket 3 100% 1 1 unauthenticated (1) - set-cookie",
+            "! POST /broken 2 100% 1 1 - 500 (1) -",
+            "had the header x-payment-id",
+            r#""cookie:sessionid", "header:x-api-key"]"#,
+            "Each retry of such a request runs again",
+        ] {
+            assert_eq!(words.matches(text).count(), 1, "{text}\n{printed}");
+        }
+    });
+}
+
+#[test]
+fn traffic_that_fits_is_counted_and_needs_no_attention() {
+    run(async {
+        let api = Upstream::start().await;
+        let routine = [("x-request-id", "1"), ("x-runtime", "1"), ("set-cookie", "PHPSESSID=1")];
+        api.on("/orders/7/ship", move |_, _| reply(200, &routine, "{}"));
+        api.on("/refund", |_, _| reply(404, &[("content-type", "application/json")], "{}"));
+        let cluster = cluster_for(&api, &first_policy(OPERATIONS)).await;
+        let gateway = cluster.gateway(0);
+
+        for target in ["/pay", "/pay?status=402", "/pay?status=422", "/orders/7/ship"] {
+            twice([gateway; 2], target, &[LIVE]).await;
+        }
+        twice([gateway; 2], "/basket", &[("cookie", "_ga=1; seen=1")]).await;
+        write(gateway, "/refund", &[LIVE, ("idempotency-key", "k")]).await;
+        write(gateway, "/search", &[]).await;
+        write(gateway, "/wp-login.php?status=404", &[]).await;
+        for method in [Method::GET, Method::PUT] {
+            send(gateway, method, "/profile", &[LIVE], "").await.unwrap();
+        }
+
+        let report = report(&cluster).await;
+        assert!(attention(&report).is_empty() && report["advice"] == json!([]), "{report:#}");
+        assert_eq!(report["routes"][0]["stored_errors"], json!({ "402": 1, "422": 1 }));
+        let printed =
+            cluster.cli(&format!("policy advice --api {}", cluster.api(0))).await.unwrap();
+        assert!(
+            printed.contains("14 requests to 7 routes") && !printed.contains("fits"),
+            "{printed}"
+        );
+
+        let of_record = "policy/advice?operation=POST+/orders/8/ship";
+        let report = Admin("ops", cluster.api(0)).get(of_record).await;
+        assert_eq!(report["routes"][0]["usual_status"], 200);
+    });
+}
+
+#[test]
+fn retry_that_runs_again_under_a_new_credential_stands_out() {
+    run(async {
+        let api = Upstream::start().await;
+        let policy = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'stable'\n";
+        let cluster = cluster_for(&api, policy).await;
+        for (target, credential) in [
+            ("/signed", LIVE),
+            ("/signed", REFRESHED),
+            // Two customers have chosen one key for different orders.
+            ("/orders?item=1", LIVE),
+            ("/orders?item=2", TEST),
+        ] {
+            post(&cluster, target, "k", &[credential]).await;
+        }
+        assert_eq!(attention(&report(&cluster).await), ["POST /signed: repeated"]);
+    });
+}
+
+#[test]
+fn diff_and_commands_free_the_payments_that_a_proxy_has_left_stuck() {
+    run(async {
+        let api = Upstream::start().await;
+        let is_routed = Arc::new(AtomicBool::new(false));
+        let routed = Arc::clone(&is_routed);
+        api.on("/pay", move |_, _| match routed.load(Ordering::SeqCst) {
+            true => reply(201, &[], "{}"),
+            false => reply(404, &[("content-type", "text/plain")], "404 page not found\n"),
+        });
+        api.on("/refund", |_, _| reply(404, &[("content-type", "application/json")], "{}"));
+        let text = with_admin(&first_policy(OPERATIONS));
+        let cluster = Setup::single(text.clone(), api.address).start().await;
+        Admin("ops", cluster.api(0)).features_active().await;
+
+        post(&cluster, "/refund", "refund", &[LIVE]).await;
+        for key in ["a", "b", "a", "b"] {
+            assert_eq!(post(&cluster, "/pay", key, &[LIVE]).await.status, 404);
+        }
+        is_routed.store(true, Ordering::SeqCst);
+        let report = report(&cluster).await;
+        assert_eq!(attention(&report), ["POST /pay: replayed-error, stored-no-route"]);
+
+        // The lines may not be safe under another policy.
+        let file = cluster.folder.path().join("mine.toml");
+        fs::write(&file, text.replace("\"rotating\"", "\"stable\"")).unwrap();
+        let command = format!("policy advice mine.toml --api {}", cluster.api(0));
+        assert!(cluster.cli(&command).await.unwrap_err().contains("auth.passthrough.credentials"));
+
+        let saved = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        fs::write(&file, &saved).unwrap();
+        assert!(cluster.cli(&command).await.unwrap().contains("+++ b/mine.toml"));
+        assert_eq!(fs::read_to_string(&file).unwrap(), saved);
+        shell(&cluster, "oncegate policy advice mine.toml --diff | git apply").await;
+        let patched = fs::read_to_string(&file).unwrap();
+        assert!(patched.contains("# these move money\r\n"), "{patched}");
+        apply(&cluster, patched.trim_start_matches('\u{feff}')).await;
+
+        shell(&cluster, report["advice"][0]["commands"].as_str().unwrap()).await;
+        for key in ["a", "b"] {
+            until("it is paid", async || post(&cluster, "/pay", key, &[LIVE]).await.status == 201)
+                .await;
+            assert!(post(&cluster, "/pay", key, &[LIVE]).await.is_replay());
+        }
+
+        // The handler's own 404 was neither forgotten nor released.
+        for key in ["refund", "new refund", "new refund"] {
+            post(&cluster, "/refund", key, &[LIVE]).await;
+            assert_eq!(api.executions(key), 1, "{key}");
+        }
+    });
+}
+
+#[test]
+fn verify_says_that_a_key_waits_for_an_operator_only_if_it_never_expires() {
+    run(async {
+        let api = Upstream::start().await;
+        let policy = first_policy(OPERATIONS);
+        let check = |path| verify(api.address, &policy, path, &[AS_LIVE]);
+        let (payment, note) = tokio::join!(check("/pay"), check("/notes"));
+        line(&payment, "gateway dies", "would wait for an operator");
+        line(&note, "gateway dies", "would be blocked until its key expires");
+        assert!(!note.to_string().contains("an operator"), "{note:#}");
+    });
+}
