@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::counts::Counts;
-use crate::config::{KeyScope, OperationSettings};
+use super::responses::FLY_REPLAY;
+use crate::config::OperationSettings;
 use crate::problem::Code;
 
 /// Declines and validation errors. They are outcomes, which a retry is meant to get again.
@@ -71,7 +72,7 @@ pub(super) fn of(counts: &Counts, settings: Option<&OperationSettings>) -> Vec<F
         let seen = "a key ran again with the same request and another credential";
         add("repeated", format!("{seen} ({})", counts.repeated), REPEATED);
     }
-    if let Some(refusals) = refusals(counts, has(|settings| settings.scope == KeyScope::Route)) {
+    if let Some(refusals) = refusals(counts) {
         add("refused", refusals, REFUSED);
     }
 
@@ -95,10 +96,9 @@ fn requires_key(settings: &OperationSettings) -> bool {
     settings.required && settings.route.is_some() && !settings.protocol.has_envelope()
 }
 
-fn refusals(counts: &Counts, has_own_keys: bool) -> Option<String> {
-    let is_cured = |code: &str| has_own_keys && code == Code::OperationMismatch.name();
+fn refusals(counts: &Counts) -> Option<String> {
     let is_ordinary = |code: &str| ORDINARY_REFUSALS.iter().any(|known| known.name() == code);
-    let refusals = counts.refusals.iter().filter(|(code, _)| !is_ordinary(code) && !is_cured(code));
+    let refusals = counts.refusals.iter().filter(|(code, _)| !is_ordinary(code));
     joined(refusals.map(|(code, count)| format!("{code} ({count})")))
 }
 
@@ -116,6 +116,9 @@ fn needed_headers(counts: &Counts, settings: Option<&OperationSettings>) -> Opti
 
     let mut headers: BTreeSet<&str> = counts.omitted_headers();
     headers.retain(|name| !is_stored_now(name) && (needs_cookie || *name != SET_COOKIE.as_str()));
+
+    // It has advice of its own. If it were stored, the edge would send every retry on again.
+    headers.remove(FLY_REPLAY);
     joined(headers.into_iter().map(str::to_owned))
 }
 

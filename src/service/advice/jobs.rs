@@ -63,7 +63,7 @@ pub(super) fn key_collision(subject: Subject<'_>) -> Option<Entry> {
         lines: own_keys(subject),
         condition: "That is safe if the two operations are different work. If they are two names \
             of one job, it would run twice, so use \"former_names\" instead. A key that is \
-            already in use stays taken until it expires."
+            already in use stays taken until it expires, so give the refused job a new one."
             .into(),
         commands: None,
     })

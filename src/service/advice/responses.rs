@@ -8,6 +8,9 @@ use crate::config::OperationSettings;
 use crate::net::body::decompress;
 use crate::protocols::effect::OUTCOME;
 
+/// Asks Fly's edge to send the request to another region.
+pub(super) const FLY_REPLAY: &str = "fly-replay";
+
 /// Statuses that find fault with the request itself, so that waiting cannot help.
 const FINAL_REFUSALS: [u16; 7] = [400, 402, 404, 405, 410, 415, 422];
 
@@ -104,7 +107,7 @@ pub(super) fn refusal(
 
     let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let media_type = media_type.unwrap_or_default();
-    if headers.contains_key("fly-replay") || media_type.starts_with("application/vnd.fly.replay") {
+    if headers.contains_key(FLY_REPLAY) || media_type.starts_with("application/vnd.fly.replay") {
         return Some(Symptom::Rerouted { status, is_empty: body.is_some_and(is_blank) });
     }
 

@@ -118,7 +118,7 @@ fn failures_stand_out_even_if_the_retry_reaches_another_gateway() {
             "POST /basket: refused, incomplete-replay, unlisted-credential, lost-cookie",
             "POST /broken: replayed-error",
             "POST /crashed: refused, unknown-outcome",
-            "POST /regional: incomplete-replay, stored-reroute",
+            "POST /regional: stored-reroute",
             "POST /signed: refused, other-credential",
             "POST /uploads: incomplete-replay",
             "POST /users/{id}/notes: unprotected",
@@ -244,7 +244,7 @@ fn diff_and_commands_free_the_payments_that_a_proxy_has_left_stuck() {
         }
 
         // The handler's own 404 was neither forgotten nor released.
-        for key in ["refund", "new refund", "new refund"] {
+        for key in ["refund", "new-refund", "new-refund"] {
             post(&cluster, "/refund", key, &[LIVE]).await;
             assert_eq!(api.executions(key), 1, "{key}");
         }

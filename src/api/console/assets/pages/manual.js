@@ -69,7 +69,7 @@ function inline(text, page) {
     const [label, target] = part.slice(1, -1).split("](");
     if (target.startsWith("#")) {
       const href = withQuery(MANUAL_PATH, { page, section: target.slice(1) });
-      return h("a", { href }, inline(label, page));
+      return h("a.cited", { href }, inline(label, page));
     }
     // The server has no other page, so the reader gets its name.
     const other = new URL(target, `file:///${page}`).pathname.slice(1);
