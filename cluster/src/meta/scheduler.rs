@@ -234,6 +234,9 @@ impl MetaState {
 
     /// Moves replicas to a joining node until it has its share, then marks it active. Beyond its
     /// share, it relieves the shards that refuse claims because too many of their disks are full.
+    ///
+    /// It takes the replicas of unreachable nodes first. Otherwise the healthy nodes would give up
+    /// replicas, and copy them back once the lost node is removed.
     fn share_with_joining(
         &self,
         fit: &BTreeSet<NodeId>,
@@ -247,19 +250,31 @@ impl MetaState {
         let is_joining = |id: &NodeId| self.nodes[id].standing == MemberState::Joining;
         let joining = self.hosts().map(|host| host.id).filter(is_joining);
         joining.filter(|id| fit.contains(id)).find_map(|node| {
+            // The lost node may return, so the new one takes no more than a healthy node has.
+            let others = reached.iter().filter(|other| **other != node);
+            let healthy_load = others.map(|other| loads.of(*other)).max().unwrap_or(0);
+            let replaces_lost =
+                |from: &NodeId| !reached.contains(from) && loads.of(node) < healthy_load;
+
             let candidates = self.movable().filter(|(_, it)| it.next.is_none() && !it.has(node));
             let swaps = candidates.flat_map(|(shard, placement)| {
                 let from = placement.replicas.iter().copied();
                 from.map(move |from| (shard, from, placement.replaced(from, node)))
             });
             let moves = swaps.filter(|(shard, from, replicas)| {
-                (loads.of(*from) >= loads.of(node) + 2 || relieves(shard, from))
+                let evens_load = loads.of(*from) >= loads.of(node) + 2;
+                (evens_load || relieves(shard, from) || replaces_lost(from))
                     && has_majority(current(shard), reached)
                     && self.is_spread(*shard, replicas)
                     && has_majority(replicas, reached)
             });
             let best = moves.min_by_key(|(shard, from, replicas)| {
-                let urgency = (relieves(shard, from), full.contains(from), loads.of(*from));
+                let urgency = (
+                    relieves(shard, from),
+                    replaces_lost(from),
+                    full.contains(from),
+                    loads.of(*from),
+                );
                 (Reverse(urgency), loads.shared(node, replicas.iter().copied()), *shard)
             });
             if let Some((shard, _, replicas)) = best {

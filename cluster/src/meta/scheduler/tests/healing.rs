@@ -50,6 +50,31 @@ fn dead_node_is_replaced_and_regains_its_share_when_it_returns() {
 }
 
 #[test]
+fn joining_node_takes_the_replicas_of_a_lost_node_first() {
+    for nodes in ["a a a", "a a a a a", "a b a c b"] {
+        let mut cluster = Cluster::of(nodes, Survive::Region);
+        let healthy = &all(&cluster.0) - &BTreeSet::from([NodeId(3)]);
+        let shares = |cluster: &Cluster| {
+            Vec::from_iter(healthy.iter().map(|node| share(&cluster.0, node.0)))
+        };
+        let before = shares(&cluster);
+        let lost_share = share(&cluster.0, 3);
+
+        cluster.add_node(9, "a", "z");
+        let reached = &healthy | &BTreeSet::from([NodeId(9)]);
+        for _ in 0..100 {
+            let Some(change) = cluster.0.next_step(&reached, &BTreeSet::new()) else { break };
+            cluster.change(change);
+            cluster.finish_moves();
+        }
+
+        assert_eq!(shares(&cluster), before, "{nodes}");
+        assert_eq!((share(&cluster.0, 3), share(&cluster.0, 9)), (0, lost_share), "{nodes}");
+        assert_eq!(cluster.0.nodes[&NodeId(9)].standing, MemberState::Active);
+    }
+}
+
+#[test]
 fn rebuilding_never_narrows_the_spread_or_the_majorities() {
     for (nodes, survive, dead) in [
         ("a a a", Survive::Region, &[3][..]),
