@@ -94,7 +94,8 @@ pub const RELEASE_0_9: u16 = 13;
 /// searches.
 pub const RELEASE_0_9_OPERATIONS: u16 = 14;
 
-/// Adds the policy settings and peer messages of release 0.10.0.
+/// Adds the policy settings and peer messages of release 0.10.0, the lag of cluster time to
+/// journals, and the correction of every deadline for a clock step.
 pub const RELEASE_0_10: u16 = 15;
 
 /// The newest version that this release supports. It is also its wire version.

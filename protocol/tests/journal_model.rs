@@ -94,6 +94,7 @@ invariants_hold! {
     three_attempts: THREE_ATTEMPTS,
     deploy: DEPLOY,
     expiry: EXPIRY,
+    outage: OUTAGE,
     forget: FORGET,
     operator: OPERATOR,
     crashing: CRASHING,
@@ -147,6 +148,7 @@ violation_is_found! {
     finished_journal_kept: FinishedKept, EXPIRY, AT_MOST_ONCE;
     unfinished_journal_kept: UnfinishedKept, LATE_RETRY, AT_MOST_ONCE;
     old_request_blocked: OldRequestBlocked, EXPIRY, AT_MOST_ONCE;
+    expiry_fixed_at_first_attempt: ExpiryFixed, OUTAGE, AT_MOST_ONCE;
     only_holder_starts: HolderStarts, PAYMENT, REJECTION;
     only_holder_finishes: HolderFinishes, PAYMENT, REJECTION;
     intent_first: IntentFirst, PAYMENT, AT_MOST_ONCE;

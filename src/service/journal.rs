@@ -5,6 +5,7 @@ mod operation;
 pub(crate) mod wire;
 
 use cluster::features::{ENVELOPES, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7};
+use cluster::meta::{EndedScope, Quarantine};
 use metrics::{counter, gauge};
 use protocol::internal::Command;
 use protocol::internal::annex::QuarantineRule;
@@ -112,11 +113,12 @@ pub(super) fn claim(
 
 /// Whether the operation may have journals whose records were lost before a restore.
 pub(crate) fn may_be_lost(store: &Store, operation: &OperationSettings) -> bool {
-    let is_retained = |restored_at| {
-        let end = operation.retention.until(restored_at);
-        end.is_none_or(|end| store.cluster_time().earliest() < end)
+    let is_retained = |restore: &Quarantine, _: &[EndedScope]| {
+        let clock = store.cluster_time();
+        let end = operation.retention.until(quarantine::retained_from(restore, clock));
+        end.is_none_or(|end| clock.earliest() < end)
     };
-    operation.resume.is_some() && store.with_quarantine(|it, _| it.since).is_some_and(is_retained)
+    operation.resume.is_some() && store.with_quarantine(is_retained) == Some(true)
 }
 
 /// Counts and logs the first attempt of a retry that continues a rejected request's journal.

@@ -102,6 +102,15 @@ pub(crate) fn restored_at(quarantine: &Quarantine, clock: ClusterTime) -> Timest
     }
 }
 
+/// The time from which a retention must pass before the lost cluster's keys have expired.
+pub(crate) fn retained_from(quarantine: &Quarantine, clock: ClusterTime) -> Timestamp {
+    match quarantine.ended.as_ref().map(EndedBy::of) {
+        Some(EndedBy::Operator) | None => restored_at(quarantine, clock),
+        // The automatic end has waited for a measured retention, which no later step undoes.
+        Some(_) => quarantine.since,
+    }
+}
+
 /// Whether a claim that was told to retry after `delay` may be held for an imminent lookup.
 pub(crate) fn awaits_lookup(claim: &Claim, delay: Millis) -> bool {
     delay <= LOOKUP_SOON && claim.quarantine.and_then(QuarantineRule::lookup_max_age).is_some()

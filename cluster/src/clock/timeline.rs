@@ -98,6 +98,11 @@ impl TimeReport {
         self.time.plus(if is_recent { self.set_back } else { Millis::ZERO })
     }
 
+    /// How far a recent step back has gone, if that is more than a reboot explains.
+    pub(super) fn large_set_back(&self) -> Option<Millis> {
+        Some(self.furthest().since(self.time)).filter(|set_back| *set_back > FOLLOWED_MAX)
+    }
+
     /// Whether cluster time may be set to `wall` without an operator.
     pub(super) fn may_follow(&self, wall: Timestamp) -> bool {
         wall <= self.furthest().plus(FOLLOWED_MAX)

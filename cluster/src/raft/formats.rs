@@ -1,6 +1,7 @@
 //! Raft's storage and wire formats, for tests and fuzzing.
 
 use bytes::Bytes;
+use protocol::machine::{Directive, LogEntry};
 
 use super::head::{Head, MetaHead, ShardMeta};
 use super::integrity::{
@@ -76,11 +77,24 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<PlainHead, { codec::META_SUMMARY_HEAD }>("meta head with summary"),
         Format::of::<OldProposal, { codec::META_PROPOSAL }>("meta proposal"),
         Format::of::<(String, meta::PolicyTerms), { codec::POLICY_BODY }>("policy body"),
-        Format::of::<protocol::machine::LogEntry, { codec::EXTENDED_BATCH }>("extended batch"),
+        extended_batch(),
         Format::of::<ShardMeta, { codec::EXTENDED_SHARD_META }>("extended shard head"),
         Format::of::<super::announcer::Synced, { codec::SYNCED }>("synced entry"),
         Format::of::<super::bulk::PieceHead, { codec::PIECE }>("piece of a request"),
     ]
+}
+
+/// This format shares its directives with newer ones, and is never written with the newer
+/// directives.
+fn extended_batch() -> Format {
+    const ANY: Format = Format::of::<LogEntry, { codec::EXTENDED_BATCH }>("extended batch");
+
+    let sample = |seed: &[u8]| {
+        let bytes = (ANY.sample)(seed)?;
+        let entry: LogEntry = codec::decode(codec::EXTENDED_BATCH, &bytes).ok()?;
+        (!entry.directives.contains(&Directive::CorrectAll)).then_some(bytes)
+    };
+    Format { sample, ..ANY }
 }
 
 /// The formats of the meta group that feature version 7 adds.

@@ -113,7 +113,7 @@ impl Replica {
             let mut names = Vec::new();
             for name in entries.into_iter().map(|(_, label)| name_of(label)) {
                 let record = record_store::read(&records, &name)?;
-                if record.and_then(|it| extension.clock.correct(&it, mark.time)).is_some() {
+                if record.and_then(|it| extension.clock.correct_all(&it, mark.time)).is_some() {
                     names.push(name);
                 }
             }

@@ -79,7 +79,7 @@ impl Actor {
         transfers: mpsc::Receiver<TransferRequest>,
     ) -> Self {
         Self {
-            stamper: Stamper::new(replica.clone(), guard),
+            stamper: Stamper::new(replica.clone(), guard, version.clone()),
             repair: Repair::default(),
             replica,
             disk,

@@ -7,11 +7,12 @@ use protocol::internal::machine::{ClockReading, Directive, LogEntry};
 use protocol::internal::{Batch, Command, Record};
 use protocol::lease::{CLAIM_TTL_MAX, MAX_CLOCK_SKEW, TOMBSTONE_LIFE};
 use protocol::record::State;
-use protocol::{RecordName, Timestamp};
+use protocol::{Millis, RecordName, Timestamp};
 use tokio::time::timeout;
 
 use crate::clock::{self, ClockGuard};
 use crate::error::SubmitError;
+use crate::features::{ActiveVersion, CLUSTER_TIME, RELEASE_0_10};
 use crate::raft::{Replica, TimeMark};
 
 /// How long a new leader may take to apply its log before it reports a step.
@@ -27,13 +28,28 @@ pub(super) struct Stamp {
     pub(super) at: Timestamp,
     /// `None` until the cluster has cluster time.
     reading: Option<ClockReading>,
+    /// How far an application's clock may be ahead of `at`.
+    lag: Millis,
+    /// The active feature version.
+    version: u16,
     /// Whether the shard has to learn of the reading even if there is no command.
     pub(super) is_urgent: bool,
 }
 
 impl Stamp {
-    pub(super) fn entry(self, commands: Vec<Command>) -> LogEntry {
-        let directives = self.reading.map(Directive::Clock).into_iter().collect();
+    pub(super) fn entry(self, mut commands: Vec<Command>) -> LogEntry {
+        let mut directives = Vec::from_iter(self.reading.map(Directive::Clock));
+        if self.reading.is_some() && self.version >= RELEASE_0_10 {
+            directives.push(Directive::CorrectAll);
+            // Only the leader knows the clock from which a new journal gets its start.
+            for command in &mut commands {
+                if let Command::Claim(claim) = command
+                    && let Some(journal) = &mut claim.journal
+                {
+                    journal.clock_lag = Some(self.lag);
+                }
+            }
+        }
         LogEntry::new(Batch { at: self.at, order: None, commands }, directives)
     }
 }
@@ -41,14 +57,15 @@ impl Stamp {
 pub(super) struct Stamper {
     replica: Replica,
     guard: Arc<ClockGuard>,
+    version: ActiveVersion,
     /// Before the shard's first era: the last shard time before the wall clock left a gap, and when
     /// that was noticed.
     gap: Option<(TimeMark, Instant)>,
 }
 
 impl Stamper {
-    pub(super) fn new(replica: Replica, guard: Arc<ClockGuard>) -> Self {
-        Self { replica, guard, gap: None }
+    pub(super) fn new(replica: Replica, guard: Arc<ClockGuard>, version: ActiveVersion) -> Self {
+        Self { replica, guard, version, gap: None }
     }
 
     /// Stamps the next entry.
@@ -59,11 +76,19 @@ impl Stamper {
         loop {
             let is_caught_up = self.replica.takes_proposals();
             let (mark, extension) = self.replica.applied_time();
+            // A step that is accepted between these two readings then leaves the lag too long,
+            // which does no harm.
+            let lag = self.guard.lag();
             let now = self.guard.entry_time().map_err(|_| SubmitError::ClockNotTrusted)?;
             if now.is_minority && !self.guard.is_confirmed_by(&self.replica.voters()) {
                 return Err(SubmitError::ClockNotTrusted);
             }
             let shard_era = extension.clock.era();
+            let version = self.version.get();
+            if shard_era.is_some() && version < CLUSTER_TIME {
+                // This process has just started, and does not know which corrections are active.
+                return Err(SubmitError::NoLeader);
+            }
             let has_gap = now.at > mark.measured().plus(MAX_CLOCK_SKEW.times(2));
             let is_step = now.era != shard_era || (now.era.is_none() && has_gap);
             if is_step && !is_caught_up {
@@ -89,6 +114,8 @@ impl Stamper {
             return Ok(Stamp {
                 at: now.at,
                 reading,
+                lag,
+                version,
                 is_urgent: is_step && is_used && now.era.is_some(),
             });
         }

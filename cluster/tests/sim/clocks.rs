@@ -1,5 +1,7 @@
 //! Clock errors that a majority shares end no retention or lease early, and heal by themselves.
 
+mod journals;
+
 use cluster::internal::RecordClient;
 use std::time::Duration;
 

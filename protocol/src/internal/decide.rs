@@ -325,8 +325,8 @@ impl Generation {
         });
         // Without a record, the key's next request would pass for a retry from before a restore.
         let restored = self.journal.as_ref().map_or(Timestamp::ZERO, |it| it.restored_until);
-        let retried =
-            self.rejections_kept_until().max(self.journal_kept_until().unwrap_or_default());
+        let rejected = self.rejections_kept_until(std::convert::identity);
+        let retried = rejected.max(self.journal_kept_until().unwrap_or_default());
         let keep_until = unadmitted.max(audited).max(restored).max(retried);
         Tombstone { watermark: context.watermark(), keep_until, history }
     }

@@ -55,6 +55,8 @@ envelope! { struct Journal {
     19 @ 10 => unmarked_at,
     20 @ 10 => allows_rejection,
     21 @ 11 => awaits_retry,
+    22 @ 15 => added_retention,
+    23 @ 15 => kept_from,
 }}
 
 envelope! { struct JournalClaim {
@@ -71,6 +73,7 @@ envelope! { struct JournalClaim {
     10 @ 10 => has_shown_marker,
     11 @ 11 => access,
     12 @ 11 => is_unprefixable,
+    13 @ 15 => clock_lag,
 }}
 
 envelope! { struct Claim {

@@ -5,6 +5,7 @@
 //! and the handler's [`Marker`] tells the cluster whether that journal is finished.
 
 mod access;
+mod expiry;
 mod inferred;
 mod progress;
 mod required;
@@ -81,6 +82,9 @@ pub struct JournalClaim {
     pub access: Access,
     /// Whether the prefix would not keep this request from code without the journal.
     pub is_unprefixable: bool,
+    /// How far the application's clock may be ahead of the entry's timestamp. The shard's leader
+    /// sets it, from feature version 15.
+    pub clock_lag: Option<Millis>,
 }
 
 impl JournalClaim {
@@ -106,6 +110,7 @@ impl JournalClaim {
             has_shown_marker: false,
             access: Access::Unchosen,
             is_unprefixable: false,
+            clock_lag: None,
         }
     }
 }
@@ -121,6 +126,9 @@ pub struct Journal {
     pub digest: [u8; 32],
     /// The first attempt's retention. A longer one would hide that the journal has been pruned.
     pub retention: Retention,
+    /// What the header adds to the retention, because `since` was this far in the past by the
+    /// application's clock before any attempt could begin.
+    pub added_retention: Millis,
     /// How long providers remember their keys.
     pub provider: Millis,
     /// Whether the cluster may have forgotten attempts.
@@ -157,6 +165,8 @@ pub struct Journal {
     pub(crate) unmarked_at: Option<Timestamp>,
     /// Whether the key is free, but an identical retry continues this journal.
     pub(crate) awaits_retry: bool,
+    /// When the wait for that retry began, if a clock step has moved that from `since`.
+    pub(crate) kept_from: Option<Timestamp>,
 }
 
 /// Why a request with a journal waits for an operator.
@@ -205,8 +215,11 @@ impl Journal {
     }
 
     pub(crate) fn is_blocked_because(&self, reason: &str) -> bool {
-        let reported = self.steps.report.as_ref().and_then(|report| report.reason.as_deref());
-        matches!(self.stop, Some(Stop::Blocked(_))) && reported == Some(reason)
+        matches!(self.stop, Some(Stop::Blocked(_))) && self.reported_reason() == Some(reason)
+    }
+
+    fn reported_reason(&self) -> Option<&str> {
+        self.steps.report.as_ref()?.reason.as_deref()
     }
 
     /// The step on which the request is blocked.
@@ -237,7 +250,7 @@ impl fmt::Display for Journal {
         let (key, since) = (u128::from_be_bytes(self.key), self.since.as_millis());
         write!(f, "\"{key:032x}\"; since={since}; digest=\"")?;
         self.digest.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        let retention = match self.retention {
+        let retention = match self.stated_retention() {
             Retention::For(span) => span,
             Retention::Forever => FOREVER,
         };

@@ -401,11 +401,15 @@ impl Generation {
     }
 
     /// Until when the retry of a request that was rejected after effects continues its journal.
-    pub(crate) fn rejections_kept_until(&self) -> Timestamp {
+    /// `carry` gives the time of a rejection on the current clock.
+    pub(crate) fn rejections_kept_until(
+        &self,
+        carry: impl Fn(Timestamp) -> Timestamp,
+    ) -> Timestamp {
         let released = self.lineage.iter().flat_map(|it| &it.released);
         let ends = released.filter_map(|it| {
             let journal = it.journal.as_ref()?;
-            Some(journal.retention.until(journal.rejected_at?).unwrap_or(Timestamp::MAX))
+            Some(journal.retention.until(carry(journal.rejected_at?)).unwrap_or(Timestamp::MAX))
         });
         ends.max().unwrap_or(Timestamp::ZERO)
     }

@@ -7,6 +7,7 @@ mod shard_command;
 
 use serde::{Deserialize, Serialize};
 
+use self::clock::Corrections;
 use crate::internal::command::{Batch, Command, CommandOutput, Outcome, ShardPosition};
 use crate::internal::decide::{Context, RecordChange, decide};
 use crate::internal::naming::Qualifier;
@@ -97,12 +98,14 @@ impl Machine {
         batch: &Batch,
         qualifiers: &[Option<Qualifier>],
     ) -> Result<Vec<CommandOutput>, S::Error> {
-        self.apply_batch(&ShardExtension::default(), records, index, batch, qualifiers)
+        let extension = ShardExtension::default();
+        self.apply_batch(&extension, Corrections::Basic, records, index, batch, qualifiers)
     }
 
     fn apply_batch<S: RecordStore>(
         &mut self,
         extension: &ShardExtension,
+        corrections: Corrections,
         records: &mut S,
         index: u64,
         batch: &Batch,
@@ -116,7 +119,8 @@ impl Machine {
         let mut responses = Vec::with_capacity(batch.commands.len());
         for (position, command) in batch.commands.iter().enumerate() {
             let qualifier = qualifiers.get(position).copied().flatten();
-            let outcome = machine.run(extension, records, index, command, qualifier)?;
+            let outcome =
+                machine.run(extension, corrections, records, index, command, qualifier)?;
             responses.push(CommandOutput { outcome, basis: shard_position });
         }
         *self = machine;
@@ -152,6 +156,7 @@ impl Machine {
     fn run<S: RecordStore>(
         &mut self,
         extension: &ShardExtension,
+        corrections: Corrections,
         records: &mut S,
         index: u64,
         command: &Command,
@@ -180,7 +185,10 @@ impl Machine {
             return Ok(Outcome::OtherNaming { naming: self.naming });
         }
         let mut before = records.get(name)?;
-        let corrected = before.as_ref().and_then(|it| extension.clock.correct(it, self.time));
+        let corrected = before.as_ref().and_then(|record| match corrections {
+            Corrections::Basic => extension.clock.correct(record, self.time),
+            Corrections::All => extension.clock.correct_all(record, self.time),
+        });
         if corrected.is_some() {
             records.replace(name, before.as_ref(), corrected.as_ref())?;
             before = corrected;
@@ -196,6 +204,11 @@ impl Machine {
                 return Ok(outcome);
             }
         }
+        let corrected_claim = match corrections {
+            Corrections::Basic => None,
+            Corrections::All => extension.clock.correct_claim(command, self.time),
+        };
+        let command = corrected_claim.as_ref().unwrap_or(command);
         let decision = decide(&self.context(extension, index, qualifier), before.as_ref(), command);
         match &decision.next {
             RecordChange::Keep => {}

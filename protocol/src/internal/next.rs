@@ -147,6 +147,9 @@ impl Request<'_> {
             (Some(_), Some(at)) => Next::new(Reason::Lookup, Some(at), Retry::Later),
             (Some(reason), None) => match self.expires_at() {
                 Some(at) => Next::new(Reason::Expires, Some(at), Retry::Refused),
+                None if reason == Reason::Blocked && self.has_expired_unused() => {
+                    Next::new(reason, None, Retry::Granted)
+                }
                 None => Next::new(reason, None, Retry::Refused),
             },
             (None, lookup_at) => self.open_to_attempts(resend_at, lookup_at),
@@ -173,6 +176,10 @@ impl Request<'_> {
         let Some(journal) = &self.generation.journal else { return false };
         let reported = journal.steps.report.as_ref().and_then(|report| report.reason.as_deref());
         reported == Some("timeout_name") && journal.steps.pending_decision().is_none()
+    }
+
+    fn has_expired_unused(&self) -> bool {
+        self.generation.journal.as_deref().is_some_and(Journal::has_expired_unused)
     }
 
     /// When the record expires without a verdict, if it does.

@@ -57,6 +57,10 @@ impl Coverage {
         !matches!(self, Self::Partial)
     }
 
+    pub(crate) const fn has_all_attempts(self) -> bool {
+        matches!(self, Self::All)
+    }
+
     pub(crate) const fn add_current(&mut self) {
         if self.has_earlier_attempts() {
             *self = Self::All;

@@ -46,6 +46,10 @@ pub struct StoredRequest {
     pub obstacle: Option<Obstacle>,
     /// The time to which the next attempt has been postponed.
     pub retry_at: Option<Timestamp>,
+    /// When its retention began, if a clock step has moved that from `stored_at`.
+    pub retained_from: Option<Timestamp>,
+    /// When `resume_for` began, if a clock step has moved that from `renewed_at`.
+    pub resumed_from: Option<Timestamp>,
 }
 
 envelope! { struct StoredRequest {
@@ -57,6 +61,8 @@ envelope! { struct StoredRequest {
     5 @ 9 => is_woken,
     6 @ 9 => obstacle,
     7 @ 9 => retry_at,
+    8 @ 15 => retained_from,
+    9 @ 15 => resumed_from,
 }}
 
 /// Why a stored request is not resent. The variant order is part of the record format.
@@ -138,8 +144,8 @@ impl Obstacle {
 
 impl StoredRequest {
     /// When background attempts end.
-    pub const fn until(&self) -> Timestamp {
-        self.renewed_at.plus(self.resume_for)
+    pub fn until(&self) -> Timestamp {
+        self.resumed_from.unwrap_or(self.renewed_at).plus(self.resume_for)
     }
 
     /// Whether the cluster still has the request's content.
@@ -153,6 +159,7 @@ impl StoredRequest {
 
     fn renew(&mut self, now: Timestamp) {
         (self.renewed_at, self.obstacle, self.retry_at) = (now, None, None);
+        self.resumed_from = None;
     }
 }
 
@@ -256,6 +263,7 @@ impl Generation {
             (Some(stored), Some(sent)) => {
                 if sent.subject.is_some() && sent.subject == stored.subject {
                     (stored.sealed, stored.stored_at) = (sent.sealed.clone(), now);
+                    stored.retained_from = None;
                 }
                 (stored.resume_for, stored.is_woken) = (sent.resume_for, false);
                 stored.renew(now);
@@ -286,7 +294,7 @@ impl Generation {
     /// The next change that time makes to the stored request.
     pub(crate) fn stored_expiry(&self) -> Option<(Timestamp, Obstacle)> {
         let stored = self.stored.as_ref().filter(|it| it.is_kept() && self.is_idle())?;
-        let deleted = self.terms.retention.until(stored.stored_at);
+        let deleted = self.terms.retention.until(stored.retained_from.unwrap_or(stored.stored_at));
         let passed = (!stored.is_parked()).then(|| (stored.until(), Obstacle::TimePassed));
         deleted.map(|at| (at, Obstacle::Deleted)).into_iter().chain(passed).min_by_key(|it| it.0)
     }

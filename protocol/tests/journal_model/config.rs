@@ -15,6 +15,8 @@
 //!   *Prevents:* the lost cluster used another journal key, or none.
 //! - A rejection without a marker counts only on the first attempt, and never with `restored`.
 //!   *Prevents:* a 403 is stored although an earlier attempt has charged.
+//! - Only a new journal's retention includes the lag of cluster time. *Prevents:* after an outage,
+//!   a retry finds its journal pruned, and starts again.
 //! - A resend is a new execution whose claim can only succeed its own previous grant. *Prevents:*
 //!   the gateway starts a new request after the key was freed.
 //! - A rejection that follows effects, and that a default releases, passes its journal on to an
@@ -100,6 +102,7 @@ pub(crate) enum Rule {
     RevivedOnce,
     CorrectionTakesFence,
     EarlyOnlyComplete,
+    ExpiryFixed,
 }
 
 /// The kind of a handler's step.
@@ -127,6 +130,10 @@ pub(crate) enum Event {
     RetryWithoutResume,
     /// More than the retention passes. Records expire, and the provider forgets its keys.
     Age,
+    /// The same time passes for the database and the provider, but not for the cluster.
+    Outage,
+    /// Cluster time catches up with them.
+    AcceptClock,
     Prune,
     Forget,
     /// An operator corrects the outcome, while another's forget of the former one is on its way.
@@ -189,6 +196,8 @@ pub(crate) const PAYMENT: Config = run(&[Call, CallOnce, Transaction], &[]);
 pub(crate) const THREE_ATTEMPTS: Config = Config { attempts: 3, ..run(&[Call], &[]) };
 pub(crate) const DEPLOY: Config = run(&[Call, Transaction], &[Deploy]);
 pub(crate) const EXPIRY: Config = run(&[Call], &[Age, Prune]);
+pub(crate) const OUTAGE: Config =
+    Config { has_errors: false, ..run(&[Call], &[Outage, AcceptClock, Prune]) };
 pub(crate) const FORGET: Config = Config { attempts: 3, ..run(&[Transaction], &[Forget]) };
 pub(crate) const OPERATOR: Config = run(&[CallOnce], &[Release, Cancel]);
 pub(crate) const CRASHING: Config = run(&[Call], &[Crashing, Release]);

@@ -117,6 +117,11 @@ pub(crate) struct Environment<'a> {
 const BLOCKED: Phase = Phase::Responding(500, Some(Marker::Blocked(None)));
 const INCOMPLETE: Phase = Phase::Responding(500, Some(Marker::Incomplete));
 
+/// The header's `since` plus its `retention`.
+fn expiry(header: &Journal) -> Timestamp {
+    header.since.plus(RETENTION).plus(header.added_retention)
+}
+
 impl Row {
     pub(crate) fn new(header: &Journal) -> Self {
         Self {
@@ -125,7 +130,7 @@ impl Row {
             digest: header.digest,
             state: State::Open,
             holder: None,
-            expires_at: header.since.plus(RETENTION),
+            expires_at: expiry(header),
             steps: BTreeMap::new(),
         }
     }
@@ -208,7 +213,7 @@ impl Handler {
 
     fn begin(&mut self, env: &mut Environment<'_>) -> Phase {
         let (header, config, journals) = (&self.header, env.config, &mut env.application.journals);
-        let is_old = env.now >= header.since.plus(RETENTION);
+        let is_old = env.now >= expiry(header);
         if is_old && !journals.contains_key(&header.key) && config.has(Rule::OldRequestBlocked) {
             return BLOCKED;
         }
@@ -234,7 +239,7 @@ impl Handler {
             return BLOCKED;
         }
         (row.holder, row.since) = (Some(self.id), header.since);
-        row.expires_at = row.expires_at.max(header.since.plus(RETENTION));
+        row.expires_at = row.expires_at.max(expiry(header));
         (self.began, self.unvisited) = (row.began, row.steps.clone());
         Phase::Before(0)
     }

@@ -22,6 +22,8 @@ use crate::handler::{
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct World {
     cluster: Cluster,
+    /// How far the application's clock is ahead of cluster time.
+    lag: Millis,
     backup: Option<[Option<Record>; 2]>,
     is_renamed_since_backup: bool,
     application: Application,
@@ -108,7 +110,7 @@ impl World {
                 let Attempt { request, handler, .. } = &mut self.attempts[attempt];
                 let (request, handler) = (&mut self.requests[*request], handler.as_mut()?);
                 let (application, effects) = (&mut self.application, &mut request.effects);
-                let now = self.cluster.now;
+                let now = self.cluster.now.plus(self.lag);
                 handler.advance(&mut Environment { config, now, application, effects }, how)?;
                 request.is_finished |=
                     matches!(handler.phase, Phase::Responding(_, Some(Marker::Complete)));
@@ -155,6 +157,7 @@ impl World {
         let is_same_name = self.past.contains(&Event::Reshard) && config.has(Rule::KeyWithoutHome);
         let mut claim = JournalClaim::new(&name(if is_same_name { 0 } else { place }), RETENTION);
         (claim.resends, claim.limits_crashes) = (resends, true);
+        claim.clock_lag = Some(self.lag);
         claim.is_suspended = !keeps_journal && config.has(Rule::Guard);
         claim.spans_restore =
             !(self.is_renamed_since_backup && config.has(Rule::RenamedIsQuarantined));
@@ -166,6 +169,9 @@ impl World {
         let (id, digest) = (self.attempts.len(), u8::from(config.changes_request && request > 0));
         let (grant, header) = self.cluster.claim(place, id, digest, Some(claim))?;
         let mut header = *header.expect("a journal");
+        if !config.has(Rule::ExpiryFixed) {
+            header.added_retention = self.lag;
+        }
         if !config.has(Rule::OneRequest) {
             header.since = header.since.plus(Millis::new(id as u64));
         }
@@ -234,11 +240,20 @@ impl World {
     }
 
     fn happen(&mut self, config: &Config, event: Event) -> Option<()> {
-        let (place, now) = (self.place(config), self.cluster.now);
+        let (place, now) = (self.place(config), self.cluster.now.plus(self.lag));
         match event {
             Event::Deploy | Event::ChangeKey | Event::AddJournal => {}
             Event::RollBack | Event::RollForward => {}
             Event::Age => self.age(place)?,
+            Event::Outage => {
+                self.expire_provider_keys()?;
+                self.lag = RETENTION.times(2);
+            }
+            Event::AcceptClock => {
+                // The shard's clock keeps outcomes across a step, and this model has no such clock.
+                (self.lag > Millis::ZERO && !self.requests[0].has_succeeded).then_some(())?;
+                self.cluster.wait(std::mem::take(&mut self.lag));
+            }
             Event::Prune => self.application.journals.retain(|_, row| {
                 (row.state == State::Open && config.has(Rule::UnfinishedKept))
                     || (now <= row.expires_at && config.has(Rule::FinishedKept))
@@ -300,11 +315,16 @@ impl World {
         Some(())
     }
 
-    fn age(&mut self, place: usize) -> Option<()> {
+    fn expire_provider_keys(&mut self) -> Option<()> {
         // No rule can stop a call that is on its way for as long as the provider keeps keys.
         self.handlers().all(|it| !matches!(it.phase, Phase::Calling(..))).then_some(())?;
-        self.cluster.wait(RETENTION.times(2));
         self.application.provider.clear();
+        Some(())
+    }
+
+    fn age(&mut self, place: usize) -> Option<()> {
+        self.expire_provider_keys()?;
+        self.cluster.wait(RETENTION.times(2));
         if self.cluster.generation(place).is_none() {
             let is_finished = self.requests.get(self.current)?.is_finished;
             // Nor does one cover an attempt that outlives its released record and then finishes.

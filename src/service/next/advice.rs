@@ -92,6 +92,11 @@ const NO_REASON: &str = "The handler gave no reason that this release knows. Rea
                          the journal in the application, and resume.";
 
 fn blocked(journal: &Journal) -> &'static str {
+    if journal.has_expired_unused() {
+        return "No attempt has begun it: the database's clock was past its retention, as after a \
+                long outage. Its client's retry runs it. Resume it if it is still wanted, or else \
+                abandon it.";
+    }
     remedy(&journal.steps, journal.is_lost)
 }
 

@@ -5,14 +5,16 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
-use http::Method;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::{Method, Response};
 use serde_json::{Value, json};
 
 use crate::replication::standalone_gateways::Gateway;
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{Order, claims, send};
 use crate::support::policy::{SHORT_LEASES, admin, policy};
-use crate::support::upstream::Upstream;
+use crate::support::upstream::{Upstream, whole};
 use crate::support::{fresh_key, run, until};
 
 /// Twice the default retention.
@@ -197,6 +199,54 @@ fn restart_with_wrong_clocks_executes_nothing_again() {
             nodes.launch(TWO_DAYS).await;
             nodes.expect_replays().await;
         }
+    });
+}
+
+/// Serves `/orders` like a library whose database is `offset` seconds ahead, and has no journal.
+fn keep_journals(upstream: &Upstream, offset: i64) {
+    upstream.on("/orders", move |_, request| {
+        let header = request.headers["idempotency-journal"].to_str().unwrap();
+        let number = |name| -> i64 {
+            header.split("; ").find_map(|part| part.strip_prefix(name)).unwrap().parse().unwrap()
+        };
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() as i64 + offset;
+        let (status, marker) = if now < number("since=") / 1000 + number("retention=") {
+            (201, "complete".to_owned())
+        } else {
+            let report = URL_SAFE_NO_PAD.encode(r#"{"reason":"pruned"}"#);
+            (500, format!("blocked; report=\"{report}\""))
+        };
+        let response = Response::builder().status(status).header("idempotency-journal", marker);
+        response.body(whole("{}")).unwrap()
+    });
+}
+
+#[test]
+#[ignore = "needs libfaketime"]
+fn new_payment_is_served_after_an_outage_that_outlasts_its_retention() {
+    run(async {
+        let mut nodes = Skewed::start(1, 0).await;
+        let rules = fs::read_to_string(nodes.file("policy.toml")).unwrap()
+            + "[[operation]]\nmatch = 'POST /orders'\non_unknown = 'resume'\n";
+        assert_eq!(nodes.cluster.apply(0, &rules, false).await.status, 200);
+        fs::write(nodes.file("policy.toml"), rules).unwrap();
+        keep_journals(&nodes.upstream, TWO_DAYS);
+
+        // Only the database's clock is ahead so far.
+        until("the operation resumes", || async {
+            nodes.get("/metrics").await.text().contains("oncegate_journal_responses_total")
+        })
+        .await;
+        let blocked = Order::new("blocked");
+        assert_eq!(blocked.deliver(nodes.cluster.gateway(0)).await.code(), "outcome-indeterminate");
+        let record = nodes.get("/v1/admin/records?key=blocked").await.text();
+        assert!(record.contains("No attempt has begun it"), "{record}");
+
+        nodes.kill().await;
+        nodes.launch(TWO_DAYS).await;
+        nodes.expect_step(TWO_DAYS).await;
+        assert_eq!(Order::new("new").deliver(nodes.cluster.gateway(0)).await.status, 201);
+        assert_eq!(blocked.deliver(nodes.cluster.gateway(0)).await.status, 201);
     });
 }
 

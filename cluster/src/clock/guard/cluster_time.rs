@@ -87,6 +87,13 @@ impl ClockGuard {
         }
     }
 
+    /// How far another system's clock may be ahead of cluster time. The wall clocks may be right
+    /// while they are ahead, and wrong after cluster time has followed them back.
+    pub(crate) fn lag(&self) -> Millis {
+        let clock = self.cluster_time();
+        clock.latest().since(clock.time).max(self.report().large_set_back().unwrap_or_default())
+    }
+
     /// Whether cluster time is known to agree with that of a majority.
     pub(crate) fn is_aligned(&self) -> bool {
         self.lock().timeline.agreement(self.read()) == Some(Ok(()))

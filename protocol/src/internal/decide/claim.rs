@@ -78,7 +78,13 @@ fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
 
         let released = first.released_journal();
         match released.filter(|it| it.rejected_at.is_none()).and_then(|it| it.continued(claim)) {
-            Some(journal) => Generation { journal: Some(journal), tainted: true, ..first },
+            Some(mut journal) => {
+                // The identity lacks the reports, which only the released generation has.
+                if let Some(previous) = retried.and_then(|released| released.journal.as_ref()) {
+                    journal.renew_if_unused(previous, context, claim);
+                }
+                Generation { journal: Some(journal), tainted: true, ..first }
+            }
             None => {
                 let is_restored = key.released.is_some_and(Generation::has_restored_journal);
                 let is_known = key.is_known && !is_restored;
@@ -221,7 +227,7 @@ fn over(
         lease: claim.lease,
         attempts: generation.attempts.saturating_add(1),
         tainted: true,
-        journal: generation.continued_journal(claim),
+        journal: generation.continued_journal(context, claim),
         ..generation
             .in_state(State::InFlight { lease_until: context.now.plus(claim.lease) })
             .provisional(claim.provisional)

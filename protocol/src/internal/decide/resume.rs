@@ -34,6 +34,7 @@ pub(super) fn new_journal(
         since: context.now.max(after_previous.unwrap_or(Timestamp::ZERO)),
         digest: claim.print.fingerprint.digest,
         retention: claim.terms.retention,
+        added_retention: claimed.clock_lag.unwrap_or_default(),
         provider: claimed.provider,
         is_restored,
         is_continued: false,
@@ -52,6 +53,7 @@ pub(super) fn new_journal(
         unmarked_errors: 0,
         unmarked_at: None,
         awaits_retry: false,
+        kept_from: None,
     }))
 }
 
@@ -69,8 +71,22 @@ impl Journal {
             pin: self.pin.as_ref().map(Pin::continued),
             steps: Steps { coverage: self.steps.coverage.continued(), ..self.steps.clone() },
             awaits_retry: false,
+            kept_from: None,
             ..self.clone()
         }))
+    }
+
+    /// Keeps the attempt that `claim` is being granted from being blocked as too old, if this
+    /// journal continues `previous` and that has never begun.
+    pub(super) fn renew_if_unused(&mut self, previous: &Self, context: &Context, claim: &Claim) {
+        let is_same = self.key == previous.key
+            && self.since == previous.since
+            && self.digest == previous.digest;
+        if let Some(claimed) = claim.journal.as_ref().filter(|_| is_same)
+            && previous.has_never_begun()
+        {
+            self.postpone_expiry(claimed, context.now);
+        }
     }
 
     /// Applies what a claim that is being granted knows about the handler.
@@ -154,15 +170,19 @@ impl Generation {
         self.journal.as_ref().is_some_and(|it| it.stop.is_none() && it.steps.paused_by.is_none())
     }
 
-    /// Like [`Self::is_resumable`], but `claim` may bring the database that the request waits for.
+    /// Like [`Self::is_resumable`], but `claim` may remove what stops the request.
     pub(crate) fn is_resumable_by(&self, claim: &Claim) -> bool {
+        let (Some(journal), Some(claimed)) = (&self.journal, &claim.journal) else {
+            return self.is_resumable();
+        };
         let brings_database =
-            self.journal.as_ref().zip(claim.journal.as_ref()).is_some_and(|(journal, claimed)| {
-                journal.stop == Some(Stop::WrongDatabase)
-                    && journal.steps.paused_by.is_none()
-                    && journal.is_reached_by(claimed)
-            });
-        self.is_resumable() || brings_database
+            journal.stop == Some(Stop::WrongDatabase) && journal.is_reached_by(claimed);
+        // The client was told that the request waits, so only its own retry starts it.
+        let renews_expiry = claimed.clock_lag.is_some()
+            && claimed.resends.is_none()
+            && journal.has_expired_unused();
+        self.is_resumable()
+            || ((brings_database || renews_expiry) && journal.steps.paused_by.is_none())
     }
 
     /// Whether the request requires a journal that the holder of `claim` might not keep.
@@ -181,8 +201,14 @@ impl Generation {
     }
 
     /// The journal of the next attempt, which `claim` is being granted.
-    pub(super) fn continued_journal(&self, claim: &Claim) -> Option<Box<Journal>> {
-        let mut journal = self.journal.as_ref()?.continued(claim)?;
+    pub(super) fn continued_journal(
+        &self,
+        context: &Context,
+        claim: &Claim,
+    ) -> Option<Box<Journal>> {
+        let previous = self.journal.as_ref()?;
+        let mut journal = previous.continued(claim)?;
+        journal.renew_if_unused(previous, context, claim);
         journal.grant_to(claim);
         // A marker without a report shows only in the cause, which the next attempt replaces.
         journal.expects_marker |=

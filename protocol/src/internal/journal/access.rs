@@ -210,8 +210,9 @@ impl Journal {
 
     /// Until when the identical retry of this released request continues its journal, if it does.
     pub(crate) fn kept_until(&self, retention: Retention) -> Option<Timestamp> {
-        let longest = self.since.plus(KEPT_MAX);
-        let until = retention.until(self.since).map_or(longest, |end| end.min(longest));
+        let start = self.kept_from.unwrap_or(self.since);
+        let longest = start.plus(KEPT_MAX);
+        let until = retention.until(start).map_or(longest, |end| end.min(longest));
         self.awaits_retry.then_some(until)
     }
 

@@ -16,9 +16,13 @@
 //!   cluster time. More time may have passed at the downstream than shard time shows. The same ends
 //!   takeover in a quarantine.
 //! - `Forgotten`: its lifetime restarts.
+//! - From feature version 15, the unmeasured time is also left out of the lifetimes of stored
+//!   requests, of released generations and of tombstones that last for a retention.
 //!
 //! A step back also sets a watermark for the whole shard, and the leader scans for records that are
 //! stamped in the future. The first entry of a restore is a step with no measured time at all.
+
+mod retentions;
 
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +37,15 @@ const STEPS_MAX: usize = 16;
 
 /// A step leaves an indeterminate record alone if its drain period ended this long before.
 const LONG_DRAINED: Millis = Millis::from_secs(24 * 3600);
+
+/// The corrections that an entry asks for. Replicas of two releases must make the same ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Corrections {
+    /// Those of feature version 7.
+    Basic,
+    /// Those of feature version 15.
+    All,
+}
 
 /// What a leader knows about the clock that stamped an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -163,9 +176,26 @@ impl ShardClock {
     /// needs no correction at shard time `now`.
     #[doc(hidden)]
     pub fn correct(&self, record: &Record, now: Timestamp) -> Option<Record> {
-        let generation = record.generation()?;
-        let first = self.steps.iter().position(|step| generation.fence < step.next_fence)?;
-        let steps = &self.steps[first..];
+        self.correct_generation(record.generation()?, now, Corrections::Basic).map(Record::from)
+    }
+
+    /// The steps since `fence` was issued, if there are any.
+    fn steps_after(&self, fence: Fence) -> Option<&[ClockStep]> {
+        let first = self.steps.iter().position(|step| fence < step.next_fence)?;
+        Some(&self.steps[first..])
+    }
+
+    fn correct_generation(
+        &self,
+        generation: &Generation,
+        now: Timestamp,
+        corrections: Corrections,
+    ) -> Option<Generation> {
+        let steps = self.steps_after(match (&generation.state, corrections) {
+            // An outcome that an operator has replaced has a later fence, and the same retention.
+            (State::Done { .. }, Corrections::All) => generation.id,
+            _ => generation.fence,
+        })?;
         let corrected = match generation.state {
             State::Done { completed_at, retain_until, .. } => {
                 let end = retention_end(generation, completed_at, retain_until?, steps, now)?;
@@ -180,9 +210,9 @@ impl ShardClock {
                 let until = until.max(after_step).min(now.plus(FORGET_WAIT));
                 Generation { state: State::Forgotten { until }, ..Generation::clone(generation) }
             }
-            _ => unfinished(generation, steps),
+            _ => unfinished(generation, steps, corrections),
         };
-        (corrected != *generation).then(|| corrected.into())
+        (corrected != *generation).then_some(corrected)
     }
 }
 
@@ -230,7 +260,18 @@ fn latest_start(time: Timestamp, steps: &[ClockStep], now: Timestamp) -> Timesta
 
 /// Moves a grant without an outcome to the time of the latest step. Its lease keeps the time that
 /// it had left, and its drain period restarts.
-fn unfinished(generation: &Generation, steps: &[ClockStep]) -> Generation {
+fn unfinished(
+    generation: &Generation,
+    steps: &[ClockStep],
+    corrections: Corrections,
+) -> Generation {
+    // A reconciler may wait for longer than a day before it believes that nothing was executed.
+    let is_looked_up = corrections == Corrections::All
+        && generation
+            .trail()
+            .and_then(|trail| trail.lookup)
+            .is_some_and(|last| last.next_at.is_some());
+
     let mut moved = generation.clone();
     if let OnUnknown::Takeover { .. } = moved.terms.on_unknown
         && steps.iter().any(|step| step.ends_takeover)
@@ -240,9 +281,10 @@ fn unfinished(generation: &Generation, steps: &[ClockStep]) -> Generation {
     // A grant at the time of a step has been moved there already.
     let applied = steps.iter().rposition(|step| step.to == generation.granted_at);
     for step in &steps[applied.map_or(0, |last| last + 1)..] {
+        let is_long_drained = moved.drained_at().plus(LONG_DRAINED) < step.from;
         let is_spared = matches!(moved.state, State::Indeterminate { .. })
             && !moved.terms.expires_unknown
-            && (step.is_upgrade || moved.drained_at().plus(LONG_DRAINED) < step.from);
+            && (step.is_upgrade || (is_long_drained && !is_looked_up));
         let goes_forward = step.unmeasured > Millis::ZERO && moved.granted_at < step.to;
         let is_ahead = step.goes_back() && moved.granted_at > step.to;
         if !is_ahead && (is_spared || !goes_forward) {

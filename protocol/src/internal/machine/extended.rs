@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::clock::{ClockReading, ShardClock};
+use super::clock::{ClockReading, Corrections, ShardClock};
 use super::{Machine, RecordStore};
 use crate::internal::command::{Batch, CommandOutput};
 use crate::internal::naming::Qualifier;
@@ -16,6 +16,10 @@ pub enum Directive {
     Clock(ClockReading),
     /// The qualifier of each command of the batch.
     Qualifiers(Vec<Option<Qualifier>>),
+    /// Makes the batch correct every deadline of its records for the steps of shard time.
+    #[doc(hidden)]
+    #[serde(serialize_with = "crate::internal::envelope::unit_since::<15, _>")]
+    CorrectAll,
 }
 
 /// One entry of a shard's log.
@@ -81,14 +85,16 @@ impl ExtendedMachine {
     ) -> Result<Vec<CommandOutput>, S::Error> {
         let Self { machine, extension } = self;
         let mut qualifiers: &[_] = &[];
+        let mut corrections = Corrections::Basic;
         for directive in &entry.directives {
             match directive {
                 Directive::Clock(reading) => {
                     extension.clock.observe(machine, index, entry.batch.at, reading);
                 }
                 Directive::Qualifiers(listed) => qualifiers = listed,
+                Directive::CorrectAll => corrections = Corrections::All,
             }
         }
-        machine.apply_batch(extension, records, index, &entry.batch, qualifiers)
+        machine.apply_batch(extension, corrections, records, index, &entry.batch, qualifiers)
     }
 }

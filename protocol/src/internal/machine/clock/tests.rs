@@ -1,5 +1,7 @@
 //! Drives a shard with clocks that step, and judges it by real time.
 
+mod journals;
+
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -9,6 +11,7 @@ use crate::internal::ReleaseEvidence;
 use crate::internal::command::{
     Batch, Claim, Command, Grant, Import, Outcome, ShardCommand, Verdict,
 };
+use crate::internal::journal::JournalClaim;
 use crate::internal::lineage::Handover;
 use crate::internal::machine::{Directive, ExtendedMachine, LogEntry, MemoryRecords, RecordStore};
 use crate::response::{StoredBody, StoredResponse};
@@ -49,11 +52,13 @@ struct Shard {
     /// 0 for a leader of an earlier release.
     era: u64,
     may_lag: bool,
+    /// Whether feature version 15 is active.
+    corrects_all: bool,
 }
 
 impl Shard {
     fn new() -> Self {
-        Self { era: 1, ..Self::default() }
+        Self { era: 1, corrects_all: true, ..Self::default() }
     }
 
     fn clock(&self) -> Timestamp {
@@ -69,10 +74,11 @@ impl Shard {
         let measured = self.state.machine.time.plus(Millis::new(self.real - self.real_at_entry));
         let measured_in = self.state.extension.clock.era();
         let reading = ClockReading::new(self.era, self.may_lag, measured, measured_in);
-        let directives = (self.era > 0).then_some(Directive::Clock(reading));
+        let mut directives = Vec::from_iter((self.era > 0).then_some(Directive::Clock(reading)));
+        directives.extend(self.corrects_all.then_some(Directive::CorrectAll));
         let batch = Batch { at: self.clock(), order, commands };
         (self.index, self.real_at_entry) = (self.index + 1, self.real);
-        let entry = LogEntry::new(batch, directives.into_iter().collect());
+        let entry = LogEntry::new(batch, directives);
         let Ok(outputs) = self.state.apply(&mut self.records, self.index, &entry);
         outputs.into_iter().map(|output| output.outcome).collect()
     }
@@ -81,8 +87,17 @@ impl Shard {
         self.append(None, vec![command]).remove(0)
     }
 
-    /// Claims as a new holder, and again if the first copy is superseded.
     fn claim(&mut self, key: u8, terms: RecordPolicy) -> Outcome {
+        self.claim_with(key, terms, None)
+    }
+
+    /// Claims as a new holder, and again if the first copy is superseded.
+    fn claim_with(
+        &mut self,
+        key: u8,
+        terms: RecordPolicy,
+        journal: Option<&JournalClaim>,
+    ) -> Outcome {
         let mut copy = || {
             let (epoch, index) = (self.state.machine.epoch, self.index);
             let time = self.clock().max(self.state.machine.time);
@@ -95,8 +110,8 @@ impl Shard {
                 search_terms: Vec::new(),
                 provisional: false,
                 quarantine: None,
-                keeps_attempts: false,
-                journal: None,
+                keeps_attempts: journal.is_some(),
+                journal: journal.cloned().map(Box::new),
                 lookup_max_age: None,
                 lease: Millis::new(LEASE),
                 terms,
@@ -188,6 +203,7 @@ fn no_sequence_of_steps_ends_a_deadline_early_and_all_end_afterwards() {
     const ERRORS: [i64; 9] = [0, 0, 5000, -5000, 45_000, -45_000, 2 * DAY, -2 * DAY, 3650 * DAY];
     for seed in 0..300 {
         let (mut random, mut shard) = (StdRng::seed_from_u64(seed), Shard::new());
+        shard.corrects_all = seed % 2 == 0;
         let mut keys = [Key::Free; 6];
         let step_rate = [0.02, 0.1, 0.5][seed as usize % 3];
         for _ in 0..300 {
