@@ -20,6 +20,7 @@ mod intent;
 mod journal;
 mod ledger;
 mod liveness;
+mod long_outage;
 mod oracle;
 mod plan;
 mod policy;

@@ -178,7 +178,7 @@ impl Handler<'_> {
                 (responses::success(&Intent { id, ..self.intent.clone() }, *attempt), "complete")
             }
             Err(Stop::Crashed) => return None,
-            Err(Stop::Journal(Halt::Blocked)) => (failure, "blocked"),
+            Err(Stop::Journal(Halt::Blocked | Halt::Pruned)) => (failure, "blocked"),
             Err(Stop::Failed | Stop::Journal(Halt::Superseded)) => (failure, "incomplete"),
             Err(Stop::Journal(Halt::Missing)) => (failure, "missing"),
             Err(Stop::Journal(Halt::WrongDatabase { own, has_journal })) => {
@@ -222,11 +222,21 @@ impl Handler<'_> {
         Ok(owner)
     }
 
+    /// Unix time by the clock of the database, which has kept running through any outage.
+    fn database_time(&self) -> Duration {
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+        now + self.application.ledger().outage.length
+    }
+
     async fn run_with_journal(&self, header: &str) -> Result<usize, Stop> {
         let database = || self.application.database();
         let replica = self.delivery.replica;
         self.pass(0, 6).await?;
-        let hold = database().journals.of(replica).begin(header)?;
+        let now = self.database_time();
+        let hold = database().journals.of(replica).begin(header, now);
+        self.application.ledger().entries[self.intent.id].seemed_too_old |=
+            matches!(hold, Err(Halt::Pruned));
+        let hold = hold?;
         self.application.ledger().entries[self.intent.id].has_journal = true;
         let recorded = database().journals.of(replica).start(&hold, "charge", true)?;
         self.pass(1, 6).await?;

@@ -201,7 +201,9 @@ impl SwarmArgs {
                 Feature::Action(Action::Upgrade) if self.programs.old_binary.is_none() => {
                     Some("there is no --old-binary".to_owned())
                 }
-                Feature::Action(Action::Clock) => clock::environment(&scratch).err(),
+                Feature::Action(Action::Clock | Action::LongOutage) => {
+                    clock::environment(&scratch).err()
+                }
                 Feature::Action(Action::Fsync) => disk::library(&scratch).await.err(),
                 Feature::Action(Action::Disk) => {
                     let scripts = Scripts::new(&self.programs.scripts, &scratch);

@@ -176,6 +176,8 @@ pub(super) enum Action {
     LoseDisk,
     /// Move two nodes with copies of their disks, and boot their former hosts
     FormerHosts,
+    /// Switch all machines off for eight days, and perhaps accept the clock step
+    LongOutage,
     /// Kill one process or all
     Kill,
     /// Suspend a node

@@ -1,15 +1,18 @@
 //! The journal of `sdk/docs/contract.md`, with a map in place of its two tables.
 //!
-//! It sees only the `Idempotency-Journal` header, so wrong values there repeat an effect. Nothing
-//! expires within a run.
+//! It sees only the `Idempotency-Journal` header, so wrong values there repeat an effect. No
+//! journal is pruned within a run, but a request that is older than its retention gets none.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Why an attempt cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Halt {
     Superseded,
     Blocked,
+    /// The request has no journal, and is older than its retention.
+    Pruned,
     /// The attempt may only continue a journal, and there is none.
     Missing,
     /// The request is pinned to another database than this one.
@@ -75,8 +78,9 @@ impl Journals {
         steps.into_keys().filter(|key| !self.steps.contains_key(key)).collect()
     }
 
-    /// Creates, takes over or replaces the journal that a request header names.
-    pub(super) fn begin(&mut self, header: &str) -> Result<Hold, Halt> {
+    /// Creates, takes over or replaces the journal that a request header names. `now` is Unix time
+    /// by the database's clock.
+    pub(super) fn begin(&mut self, header: &str, now: Duration) -> Result<Hold, Halt> {
         let parts = Vec::from_iter(header.split(';').map(str::trim));
         let value =
             |name| parts.iter().find_map(|it| it.strip_prefix(name)).ok_or(Halt::Superseded);
@@ -92,6 +96,13 @@ impl Journals {
         }
         if parts.contains(&"entry=existing") && !has_journal {
             return Err(Halt::Missing);
+        }
+
+        let retention = value("retention=").ok().and_then(|seconds| seconds.parse().ok());
+        let expiry =
+            retention.map(|seconds| Duration::from_millis(since) + Duration::from_secs(seconds));
+        if expiry.is_some_and(|expiry| now >= expiry) && !self.journals.contains_key(parts[0]) {
+            return Err(Halt::Pruned);
         }
 
         self.holders += 1;
@@ -157,14 +168,14 @@ mod tests {
     #[test]
     fn a_later_request_continues_a_finished_journal_only_after_a_restore() {
         let mut journals = Journals::default();
-        let first = journals.begin("k; since=1; digest=a").unwrap();
+        let first = journals.begin("k; since=1; digest=a", Duration::ZERO).unwrap();
         journals.record(&first, "mail", 7);
         journals.finish(&first).unwrap();
-        let restored = journals.begin("k; since=2; digest=a; restored").unwrap();
+        let restored = journals.begin("k; since=2; digest=a; restored", Duration::ZERO).unwrap();
         assert_eq!(journals.start(&restored, "mail", false), Ok(Some(7)));
-        let new = journals.begin("k; since=3; digest=a").unwrap();
+        let new = journals.begin("k; since=3; digest=a", Duration::ZERO).unwrap();
         assert_eq!(journals.start(&new, "mail", false), Ok(None));
-        let retry = journals.begin("k; since=3; digest=a").unwrap();
+        let retry = journals.begin("k; since=3; digest=a", Duration::ZERO).unwrap();
         assert_eq!(journals.start(&retry, "mail", false), Err(Halt::Blocked));
         assert_eq!(journals.finish(&new), Err(Halt::Superseded));
     }

@@ -1,6 +1,7 @@
 //! What happened to each intent: its effects at the API, and what its client was told.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::feature::Action;
 use super::intent::Intent;
@@ -61,6 +62,8 @@ pub(super) struct Entry {
     pub(super) stored: bool,
     /// Whether a handler has begun a journal for it.
     pub(super) has_journal: bool,
+    /// Whether the database has refused it a journal, because it seemed older than its retention.
+    pub(super) seemed_too_old: bool,
     /// Whether an operator has declared its success, and so answers for its remaining effects.
     pub(super) completed_by_hand: bool,
     /// The actions since the first attempt.
@@ -69,8 +72,17 @@ pub(super) struct Entry {
     pub(super) retried_after: BTreeSet<Action>,
 }
 
+/// The time for which all machines have been off.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Outage {
+    pub(super) length: Duration,
+    /// Intents from this ID on were created after it.
+    pub(super) first_later_intent: usize,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
+    pub(super) outage: Outage,
     /// By intent ID.
     pub(super) entries: Vec<Entry>,
     /// By attempt ID, in the order in which they began.
@@ -90,6 +102,7 @@ impl Ledger {
             shadowed: false,
             stored: false,
             has_journal: false,
+            seemed_too_old: false,
             completed_by_hand: false,
             actions: BTreeSet::new(),
             retried_after: BTreeSet::new(),

@@ -68,6 +68,9 @@ pub(super) fn judge(ledger: &Ledger) -> Vec<Violation> {
                 format!("{} by attempt {} of a refused caller", effect.name, effect.attempt);
             report(Rule::SkippedCheck, entry, detail);
         }
+        if entry.seemed_too_old && entry.intent.id >= ledger.outage.first_later_intent {
+            report(Rule::Stuck, entry, "a new request is blocked as pruned".to_owned());
+        }
         for (index, effect) in entry.effects.iter().enumerate() {
             if let Some(first) = entry.effects[..index].iter().find(|it| it.name == effect.name) {
                 let attempts = format!("attempts {} and {}", first.attempt, effect.attempt);

@@ -75,6 +75,7 @@ impl Plan {
             let at = random.random_range(upgrade.unwrap_or(0) + 1..=actions.len());
             actions.insert(at, Action::FormerHosts);
         }
+        add_long_outage(&mut actions, random);
         let steps = actions.into_iter().zip(1..);
         Self {
             seed,
@@ -140,6 +141,7 @@ fn actions(random: &mut StdRng) -> Vec<Action> {
         .filter(|action| !Action::REPLICA_FAULTS.contains(action))
         .filter(|action| !Action::JOURNAL_FAULTS.contains(action))
         .filter(|action| !matches!(action, Action::Grow | Action::LoseDisk | Action::FormerHosts))
+        .filter(|action| *action != Action::LongOutage)
         .partition(|action| action.loses_the_cluster());
     // Few kinds of action in each run make it likely that one repeats, or undoes itself.
     let mut actions = subset(others.into_iter(), random.random_range(3..=6), random);
@@ -181,6 +183,17 @@ fn add_journal_faults(actions: &mut Vec<Action>, random: &mut StdRng) {
     }
     for fault in faults {
         actions.insert(random.random_range(1..=actions.len()), fault);
+    }
+}
+
+fn add_long_outage(actions: &mut Vec<Action>, random: &mut StdRng) {
+    // These steps set clocks, or start processes in a way of their own.
+    let conflicts = [Action::Clock, Action::Grow, Action::FormerHosts];
+    if !conflicts.iter().any(|action| actions.contains(action)) && random.random_bool(0.5) {
+        // The previous release blocks new payments after it.
+        let upgrade = actions.iter().position(|action| *action == Action::Upgrade);
+        let at = random.random_range(upgrade.unwrap_or(0) + 1..=actions.len());
+        actions.insert(at, Action::LongOutage);
     }
 }
 

@@ -211,6 +211,7 @@ impl World {
             Action::Grow => self.grow().await?,
             Action::LoseDisk => self.lose_disk().await?,
             Action::FormerHosts => self.boot_former_hosts().await?,
+            Action::LongOutage => self.switch_off_for_days().await?,
             Action::Send | Action::Kill | Action::Pause | Action::Network => {}
             Action::Clock | Action::Fsync | Action::Disk => {}
         }

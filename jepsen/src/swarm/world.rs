@@ -309,7 +309,7 @@ fn configure(
 /// The variables that put the processes' clocks and syncs under the nemesis's control.
 async fn environment(plan: &Plan, folder: &Path) -> Result<Vec<(String, String)>, String> {
     let mut variables = Vec::new();
-    if plan.does(Action::Clock) {
+    if plan.does(Action::Clock) || plan.does(Action::LongOutage) {
         variables.extend(clock::environment(folder)?);
         for id in SIZE.everybody() {
             fs::write(folder.join(format!("{id}.clock")), "+0 x1\n").map_err(text)?;
