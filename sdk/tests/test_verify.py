@@ -32,7 +32,7 @@ found = { "/paid" = true }
 not_found = { "/paid" = false }
 release_after = "10m"
 """
-TWICE, LOST, WAITS = "ran twice", "lost an effect", "would wait for an operator"
+ONCE, TWICE, LOST = "ran once", "ran twice", "lost an effect"
 # A scenario that exposes each mistake, its verdict, and words that every failure's advice has.
 MISTAKES = {
     "outside": ('crash after "charge"', TWICE, "outside every step"),
@@ -42,7 +42,7 @@ MISTAKES = {
     "timestamp": ('crash inside "charge"', LOST, "timestamp"),
     "branch": ('crash before "charge"', LOST, "another branch"),
     "early-branch": ('crash before "charge"', LOST, "before its journal began"),
-    "swallowed": ('error in "charge"', WAITS, "swallows an error"),
+    "swallowed": ('error in "charge"', ONCE, "swallows an error"),
     "swallowed-inside": ('failed call in "charge"', LOST, "recorded a call that failed"),
     "all-final": ('error in "charge"', LOST, "any error as final"),
     "unjournaled": ("steps", "not checked", "Begin a journal"),
