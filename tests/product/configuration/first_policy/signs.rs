@@ -23,7 +23,7 @@ fn requests_that_the_policy_does_not_fit_are_counted_and_logged() {
         let metrics = get(&cluster, "/metrics").await.text();
         for (series, remedy) in [
             (r#"reason="misspelled"}"#, "or set required = true"),
-            (r#"cause="no-credential"}"#, "list its header or cookie"),
+            (r#"cause="no-credential"}"#, "List what identifies the caller"),
             ("dropped_cookies_total", "renews no session"),
         ] {
             assert!(metrics.contains(&format!("{series} 5\n")), "{series}: {metrics}");
