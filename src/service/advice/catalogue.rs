@@ -189,8 +189,8 @@ fn oversized_response(subject: Subject<'_>) -> Option<Entry> {
             gets that Location with its 409."
             .into(),
         lines: None,
-        condition: "If no retry on this route needs its body, max_snapshot = \"0B\" ends this \
-            advice."
+        condition: "With max_snapshot = \"0B\", this advice ends, but every retry on the route \
+            gets 409, however small its response."
             .into(),
         commands: None,
     })
@@ -321,7 +321,10 @@ fn unlisted_credential(subject: Subject<'_>, sent: &[String], seen: Evidence<'_>
     } else {
         let consequence = match subject.policy.auth_options.rotation() {
             Some(Rotation::Stable | Rotation::Mixed) => "a retry in which it changes runs again",
-            Some(Rotation::Rotating) => "a retry in which it changes gets 422",
+            Some(Rotation::Rotating) => {
+                "a retry in which it changes gets 422. So does a client with a token that is also \
+                 given a listed cookie between its attempts; only forward auth serves both"
+            }
             None => "the auth endpoint must not trust it",
         };
         let names = sent.iter().filter(|name| **name != callers::ALL_COOKIES || sent.len() == 1);
@@ -409,7 +412,8 @@ fn lost_cookie(subject: Subject<'_>, status: u16, seen: Evidence<'_>) -> Option<
         (
             format!(
                 "{BY_CLIENT} send its request again with a new key, or give the operation protect \
-                 = false in place of its other settings."
+                 = false in place of its other settings. That needs `policy apply \
+                 --abandon-old-names`, or a new --data-dir for `dev`."
             ),
             "Either runs the request again, which is safe only if that does no harm, as with a \
              login or a new basket. After a sign-up or an order, let the client sign in instead.",

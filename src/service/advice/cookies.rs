@@ -88,7 +88,7 @@ pub(super) fn sets_needed(
             Some((_, pair)) if pair.ends_with(value.trim().as_bytes()) => false,
             Some(_) => value.len() <= SESSION_ID_BYTES_MAX || is_login(path),
             // Many frameworks offer a session to programs too, which never send it back.
-            None => !has_token || is_listed || is_login(path),
+            None => !has_token || is_login(path),
         }
     })
 }
@@ -111,7 +111,8 @@ mod tests {
 
         for (path, (name, value), cookie, is_needed) in [
             ("/basket", guest, "basket=7; Path=/", true),
-            ("/basket", token, "sid=2", true),
+            ("/login", token, "sid=2", true),
+            ("/basket", token, "sid=2", false),
             ("/password", user, "sid=2", true),
             ("/login", user, renewed, true),
             ("/orders", user, renewed, false),

@@ -52,6 +52,12 @@ pub(in crate::cli) fn table(list: &AdviceList) -> String {
         text.extend([String::from_iter(cells).trim_end(), "\n"]);
     }
 
+    let is_unprotectable =
+        |route: &RouteView| route.route.contains("PUT /") || route.route.contains("DELETE /");
+    if routes.iter().any(is_unprotectable) {
+        text += "\nA PUT or DELETE is never protected, so each of its retries runs again.\n";
+    }
+
     text + &match routes.iter().filter(|route| route.needs_attention).count() {
         0 => "\nNothing in these requests needs attention.\n".to_owned(),
         1 => "\n1 route needs attention (!).\n".to_owned(),
@@ -143,7 +149,9 @@ pub(in crate::cli) fn to_copy(entry: &Entry) -> String {
         String::from_iter(block.lines().map(|line| format!("      {}\n", printable(line))))
     };
     let commands = entry.commands.as_ref().map(|commands| {
-        paragraph("Once that change is active, free the keys:") + &indented(commands)
+        let introduction = "Once that change is active, free the keys with an operator's token. \
+            Keep these commands, because a restart empties this report:";
+        paragraph(introduction) + &indented(commands)
     });
     entry.lines.iter().map(indented).chain(commands).collect()
 }
