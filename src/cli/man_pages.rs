@@ -8,6 +8,7 @@ use clap::{Args, Command};
 use super::CliError;
 
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  oncegate man-pages man/man1")]
 pub(super) struct ManPagesArgs {
     /// The directory for the pages
     dir: PathBuf,
