@@ -41,11 +41,14 @@ impl Upstream {
 
         // The second turn must still end early enough for the request's lease.
         let now = Instant::now();
-        let time = deadlines.send_by.saturating_duration_since(now);
-        let early = Deadlines { send_by: now + time / 2, connect_by: now + time * 3 / 4 };
+        let early = Deadlines {
+            send_by: deadlines.send_by.min(now + self.accept_wait / 2),
+            connect_by: deadlines.connect_by.min(now + self.accept_wait * 3 / 4),
+        };
         match self.connect_to_any(&self.rank(first), fresh, early).await {
-            // The shortage is this process's own, and says nothing about the replicas.
+            // A wait for this process's own connections says nothing about the replicas.
             Err(ConnectError::Exhausted) => Err(ConnectError::Exhausted),
+            Err(error) if Instant::now() >= deadlines.connect_by => Err(error),
             Err(_) => self.connect_to_any(&self.rank(second), fresh, deadlines).await,
             connected => connected,
         }
@@ -97,6 +100,15 @@ mod tests {
             assert!(matches!(exchange(&upstream).await, Err(SendError::Lost(_))));
         }
         assert_eq!(stubs.map(|stub| stub.seen().len()), [3, 0]);
+    }
+
+    #[tokio::test]
+    async fn request_that_has_waited_for_a_connection_still_tries_the_ordinary_replica() {
+        let stubs = [Stub::responding(OK).await, Stub::responding(OK).await];
+        let upstream = upstream(stubs[0].address, stubs[1].address);
+        let send_by = Instant::now() - Duration::from_secs(1);
+        let late = Deadlines { send_by, connect_by: send_by + Duration::from_secs(60) };
+        assert!(!upstream.connect_in_turns(false, late).await.unwrap().replica.is_backup);
     }
 
     #[tokio::test]

@@ -41,7 +41,7 @@ pub(crate) struct Upstream {
     pub(super) source: Source,
     pub(super) protection: Protection,
     /// How long a request is kept out of the accept queue of a server that may only be busy.
-    accept_wait: Duration,
+    pub(super) accept_wait: Duration,
     /// Whether [`Self::admit`] has decided that this handle's request is not to be sent.
     pub(crate) is_refused: bool,
     /// The replica that had the previous attempt of this handle's request.
