@@ -27,6 +27,9 @@ pub(super) const REMOTE_NODE: usize = 1;
 /// Caddy and Traefik check all gateways on one port. Each process has an IP address of its own.
 pub(super) const API_PORT: u16 = 27201;
 
+/// So many reads span several health checks.
+const READS: usize = 15;
+
 /// Starts the processes. Each sends its region to the upstream as `Host`.
 async fn start_cluster(upstream: &Upstream) -> Cluster {
     start_cluster_with(upstream, "", "").await
@@ -212,17 +215,30 @@ fn reads_flow_while_most_nodes_are_silent() {
             let check = || send(cluster.api(process), Method::GET, "/readyz/traffic", &[], "");
             until("it is unready", async || check().await.unwrap().status == 503).await;
         }
-        let earlier_reads = upstream.reads();
 
-        // The reads span several health checks.
-        for _ in 0..15 {
-            for proxy in &proxies {
-                let headers = [("authorization", "Bearer key-of-a")];
-                let read = send(proxy.address, Method::GET, "/orders", &headers, "").await.unwrap();
-                assert!(read.status.is_success(), "{:?}: {read:?}", proxy.kind);
-            }
+        let earlier_reads = upstream.reads();
+        join_all(proxies.iter().map(assert_reads_flow)).await;
+        assert!(upstream.reads() - earlier_reads >= READS * proxies.len());
+    });
+}
+
+/// Waits for [`READS`] answers in a row, and demands that every answer is a success.
+///
+/// A proxy can learn that its own gateways are unready before its checks of the frozen one have
+/// timed out. That process then holds a read, so the client gives up and counts again.
+async fn assert_reads_flow(proxy: &Proxy) {
+    let headers = [("authorization", "Bearer key-of-a")];
+    until(&format!("{:?} answers every read", proxy.kind), async || {
+        for _ in 0..READS {
+            let read = send(proxy.address, Method::GET, "/orders", &headers, "");
+            let Ok(read) = tokio::time::timeout(Duration::from_secs(3), read).await else {
+                return false;
+            };
+            let read = read.unwrap();
+            assert!(read.status.is_success(), "{:?}: {read:?}", proxy.kind);
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        assert_eq!(upstream.reads() - earlier_reads, 15 * proxies.len());
-    });
+        true
+    })
+    .await;
 }
