@@ -40,7 +40,7 @@ stage_files() { # LICENCE_FILE ZSH_DIRECTORY
     stage_help "$2"
     install -D -m 644 LICENSE "$root/$1"
     if [[ -n ${NOTICES-} ]]; then cat "$NOTICES"; else packaging/notices.py "$target"; fi >"$notices"
-    mkdir -p "$units"
+    install -D -m 644 -t "$units" deploy/systemd/oncegate-retry.service
     sed s,/usr/local/bin/,/usr/bin/, deploy/systemd/oncegate.service >"$units/oncegate.service"
 }
 

@@ -33,6 +33,7 @@ mv "%{oncegate_root}/usr" "%{buildroot}"
 %files
 %defattr(-,root,root,-)
 /usr/bin/oncegate
+/usr/lib/systemd/system/oncegate-retry.service
 /usr/lib/systemd/system/oncegate.service
 /usr/share/bash-completion/completions/oncegate
 /usr/share/fish/vendor_completions.d/oncegate.fish

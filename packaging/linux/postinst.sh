@@ -4,6 +4,10 @@
 set -e
 id oncegate >/dev/null 2>&1 || useradd --system --user-group --shell /usr/sbin/nologin oncegate
 
+# Under 0.9.0, a mount started the node, also in rescue mode. A unit in /etc may still rely on that.
+unit=/etc/systemd/system/oncegate.service
+[ -f $unit ] || rm -f /etc/systemd/system/*.mount.wants/oncegate.service
+
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload || true
     if systemctl --quiet is-active oncegate; then
@@ -12,7 +16,6 @@ if [ -d /run/systemd/system ]; then
     fi
 fi
 
-unit=/etc/systemd/system/oncegate.service
 if [ -f $unit ]; then
     echo "oncegate: warning: $unit shadows this package's unit, and may start another binary." \
         "Keep its ReadWritePaths and your own changes with 'systemctl edit oncegate', move the" \

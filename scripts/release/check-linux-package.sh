@@ -26,14 +26,18 @@ manage() { "${manager[@]}" "$@" >output 2>&1 || fail "$(<output)"; }
 add_libraries() { ldd "$@" | grep -oP '\s\K/\S+' | sort -u | xargs cp --parents -t .; }
 
 mkdir -p dev etc/{oncegate,systemd/system} run/systemd/system var/lib/{dpkg,oncegate}
-cp --parents /bin/{sh,grep} .
-add_libraries /bin/{sh,grep}
+cp --parents /bin/{sh,grep,rm} .
+add_libraries /bin/{sh,grep,rm}
 for program in systemctl useradd; do
     printf '#!/bin/sh\necho "%s $*" >>/calls\n' $program >bin/$program
     chmod +x bin/$program
 done
 
+wanted=etc/systemd/system/var-lib-oncegate.mount.wants/oncegate.service
+install -D /dev/null $wanted
 manage "${install[@]}" "$package"
+[[ ! -e $wanted ]] || fail "a mount would still start the node"
+[[ -f usr/lib/systemd/system/oncegate-retry.service ]] || fail "a late volume would start no node"
 grep -q '^useradd .* oncegate$' calls || fail "it creates no user"
 ! grep shadows output || fail "it warns on a clean host"
 grep -q '^ring ' usr/share/*/oncegate/THIRD-PARTY-NOTICES || fail "it lacks the licence notices"
@@ -51,7 +55,9 @@ chroot . "$(grep -oP '^ExecStart=\K\S+' usr/lib/systemd/system/oncegate.service)
 
 touch etc/oncegate/encryption.key var/lib/oncegate/records
 cp usr/lib/systemd/system/oncegate.service etc/systemd/system
+touch $wanted
 manage "${install[@]}" "$package"
+[[ -e $wanted ]] || fail "a late volume would not start an earlier unit"
 grep -q 'oncegate.service shadows' output || fail "it does not warn of an earlier unit"
 ! grep -E 'start|stop|enable|disable' calls || fail "an upgrade touches the node"
 

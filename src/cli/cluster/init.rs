@@ -26,6 +26,7 @@ use crate::net::object_storage::Location;
 use crate::service::policy::refuse_empty;
 
 const UNIT: &str = include_str!("../../../deploy/systemd/oncegate.service");
+const RETRY_UNIT: &str = include_str!("../../../deploy/systemd/oncegate-retry.service");
 const SYSCTLS: &str = include_str!("../../../deploy/sysctl/90-oncegate.conf");
 const MODULES: &str = include_str!("../../../deploy/sysctl/oncegate-bbr.conf");
 const RENEWAL: &str = include_str!("../../../deploy/certificate.sh");
@@ -180,6 +181,7 @@ fn folders(args: &InitArgs, shared: &Files) -> Result<Files, CliError> {
             // This unit is complete by itself. The package's needs the drop-in.
             ("oncegate.service".to_owned(), format!("{UNIT}\n{directories}")),
             ("directories.conf".to_owned(), directories),
+            ("oncegate-retry.service".to_owned(), RETRY_UNIT.to_owned()),
             ("90-oncegate.conf".to_owned(), SYSCTLS.to_owned()),
             ("oncegate-bbr.conf".to_owned(), MODULES.to_owned()),
             ("install.sh".to_owned(), INSTALLER.to_owned()),

@@ -61,6 +61,26 @@ def scrape(host, nodes):
     lab.until("Prometheus has scraped every node", reports_every_certificate)
 
 
+def check_boot_plans(host: lab.Host) -> None:
+    """Asks systemd what it would start. Every target mounts the volume."""
+    host.shell("install -d -o oncegate /run/systemd && /bin/systemctl --root=/ enable oncegate")
+    host.write(
+        "/etc/systemd/system/var-lib-oncegate.mount",
+        "[Mount]\nWhat=none\nWhere=/var/lib/oncegate\n[Install]\nWantedBy=local-fs.target\n",
+    )
+    host.shell("/bin/systemctl --root=/ enable var-lib-oncegate.mount")
+
+    def started_by(target: str) -> set[str]:
+        systemd = "setpriv --reuid=oncegate /lib/systemd/systemd --test --system"
+        plan = host.shell(f"{systemd} --unit={target}.target")
+        return set(re.findall(r"Action: (\S*oncegate\S*) -> start", plan))
+
+    node = {"oncegate.service", "oncegate-retry.service"}
+    for target, expected in ("multi-user", node), ("rescue", set()), ("system-update", set()):
+        started = started_by(target)
+        assert started == expected | {"var-lib-oncegate.mount"}, (target, started)
+
+
 def check_installer() -> None:
     """Only a first installation creates a store, and only once its volumes are there."""
     host = lab.Host("spare")
@@ -86,6 +106,7 @@ def check_installer() -> None:
 
     host.shell("umount /var/lib/oncegate && rm /etc/fstab")
     refuses("is not prepared")
+    check_boot_plans(host)
 
 
 def scenario():

@@ -39,7 +39,7 @@ fi
 
 install -d -m 700 /etc/oncegate
 cp -R ./* /etc/oncegate
-(cd /etc/oncegate && rm -f install.sh oncegate.service directories.conf 90-oncegate.conf oncegate-bbr.conf)
+(cd /etc/oncegate && rm -f install.sh oncegate*.service directories.conf 90-oncegate.conf oncegate-bbr.conf)
 chown -R oncegate:oncegate /etc/oncegate
 
 # An earlier unit would hide the package's, and a downgrade needs it again.
@@ -48,7 +48,7 @@ if [ -e $unit ] && { is_packaged || ! cmp -s oncegate.service $unit; }; then
     mv --backup=numbered $unit $unit.previous
     echo "the earlier unit is now $unit.previous"
 fi
-is_packaged || install -m 644 oncegate.service $unit
+is_packaged || install -m 644 -t /etc/systemd/system oncegate.service oncegate-retry.service
 install -D -m 644 directories.conf $unit.d/directories.conf
 
 # The node works without these TCP settings, so a host that refuses them does not fail the installation.
@@ -60,7 +60,8 @@ if [ -e 90-oncegate.conf ]; then
         echo "$0: warning: not all TCP settings apply; see \"Host settings\" in the guide to regions" >&2
 fi
 
-systemctl --quiet enable oncegate
+# This also removes the links with which an earlier unit let its volume start it.
+systemctl --quiet reenable oncegate
 $is_first || $oncegate cluster prepare --no-create --config $config ||
     fail "the files are installed, but the node was not started"
 systemctl start oncegate
