@@ -74,6 +74,7 @@ impl Deployment {
         let is_edited = |wanted: &&str| !difference(&self.previous, wanted).is_empty();
         let Some(wanted) = self.wanted.as_deref().filter(is_edited) else { return Ok(()) };
         let deadline = Instant::now() + TIMEOUT;
+        let mut is_at_limit = false;
         let reason = loop {
             match self.attempt(client, wanted, context, deadline).await {
                 Ok(None) => return self.dir.write(DEPLOYED, wanted),
@@ -81,7 +82,10 @@ impl Deployment {
                 Err(error) if error.is_transient() && Instant::now() < deadline => {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
-                Err(error) => break error.to_string(),
+                Err(error) => {
+                    is_at_limit = matches!(error, ApplyError::TooManyNamings);
+                    break error.to_string();
+                }
             }
         };
         let active = client.meta().borrow().policy.as_ref().map(|it| it.text.clone());
@@ -93,11 +97,21 @@ impl Deployment {
             return Ok(());
         }
         self.dir.write(ACTIVE, &active)?;
-        Err(CliError::Message(format!(
-            "the edited --policy was not applied: {reason}\nMake your edit in a copy of the active \
-             policy, {}, or start with the previous file and run `oncegate policy apply`",
-            self.dir.path(ACTIVE).display()
-        )))
+        let active = self.dir.path(ACTIVE);
+        let remedy = if is_at_limit {
+            format!(
+                "Namings drain, and those commands work, only while the node runs. Start it with \
+                 the active policy, {}, and deploy your edit once a naming is gone",
+                active.display()
+            )
+        } else {
+            format!(
+                "Make your edit in a copy of the active policy, {}, or start with the previous \
+                 file and run `oncegate policy apply`",
+                active.display()
+            )
+        };
+        Err(CliError::Message(format!("the edited --policy was not applied: {reason}\n{remedy}")))
     }
 
     /// Says what the default policy means for two customers, unless another has been applied.

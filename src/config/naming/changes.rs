@@ -107,33 +107,32 @@ impl PolicyChange<'_> {
         let known: HashSet<_> = old.listed().map(identity).collect();
         let added: Vec<_> = new.listed().filter(|it| !known.contains(&identity(it))).collect();
         let routes = || added.iter().flat_map(|it| it.routes());
-        let is_kept = |operation: &OperationSettings| {
-            let same_name = new.with_unlisted().find(|it| it.name == operation.name);
-            let captures = |it: &Route| {
+        let loses_requests = |operation: &OperationSettings| {
+            routes().any(|route| {
                 operation.routes().any(|own| {
                     // Middleware may match the same request under either prefix.
-                    it.may_capture(own)
-                        || (it.resembles(own) && it.precedence() >= own.precedence())
-                        || (old.routes.merges_spellings && it.shares_spelling(own))
+                    route.may_capture(own)
+                        || (route.resembles(own) && route.precedence() >= own.precedence())
+                        || (old.routes.merges_spellings && route.shares_spelling(own))
                 })
-            };
-            let is_equal = |it: &OperationSettings| {
-                is_same_everywhere
-                    && names_alike(operation, it)
-                    && !routes().any(captures)
-                    && (operation.route.is_some() || old.protect == new.protect)
-            };
-            !same_name.is_some_and(is_equal)
+            })
+        };
+        let is_unchanged = |operation: &OperationSettings| {
+            let same_name = new.with_unlisted().find(|it| it.name == operation.name);
+            is_same_everywhere
+                && same_name.is_some_and(|successor| names_alike(operation, successor))
+                && (operation.route.is_some() || old.protect == new.protect)
         };
         let has_unlisted = old.protect == Protect::Keyed;
-        let named = old.with_unlisted().filter(|it| has_unlisted || it.route.is_some());
-        let mut operations: BTreeSet<_> =
-            named.filter(|it| is_kept(it)).map(|it| it.name.clone()).collect();
+        let named = || old.with_unlisted().filter(|it| has_unlisted || it.route.is_some());
+        let kept = named().filter(|own| !is_unchanged(own) || loses_requests(own));
+        let mut operations: BTreeSet<_> = kept.map(|own| own.name.clone()).collect();
 
         // A former name takes its records from a listed operation, or from the unlisted ones.
         let redirected = self.redirected_names();
         let sources = redirected.iter().filter_map(|name| old.listed_as(name));
         operations.extend(sources.map(|source| source.name.clone()));
+        let only_lists = redirected.is_empty() && named().all(is_unchanged);
 
         let routes = routes().map(Route::to_string);
         let names = added.iter().map(|it| &it.name).chain(redirected);
@@ -143,6 +142,7 @@ impl PolicyChange<'_> {
         (!operations.is_empty() || !listed.is_empty()).then(|| FormerRules {
             operations,
             listed,
+            only_lists,
             ..FormerRules::of(old, text)
         })
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::isolation::Isolation;
 
 /// The most former namings with [`FormerRules`]. Each can cost every request a lookup, whereas a
-/// changed tenant or API key costs only its own requests.
+/// changed tenant, a changed API key or a newly listed route costs only its own requests one.
 pub(crate) const RULES_MAX: usize = 16;
 
 /// How the names of records have changed.
@@ -86,6 +86,10 @@ pub(crate) struct FormerRules {
     /// Release 0.3.0 ignores this member, and drops it when it rewrites the document.
     #[serde(default, skip_serializing_if = "Isolation::is_empty")]
     pub(super) isolation: Isolation,
+    /// Whether the successor only listed routes, perhaps within those of `operations`. No name
+    /// depends on this member, so releases before 0.10.0 may ignore it and drop it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) only_lists: bool,
 }
 
 /// An API key that was added, removed or given to another credential.
@@ -176,13 +180,19 @@ impl NamingHistory {
 
     /// The number of namings that count towards [`RULES_MAX`].
     pub(crate) fn rules_count(&self) -> usize {
-        self.namings.iter().filter(|naming| naming.rules.is_some()).count()
+        self.namings.iter().filter(|naming| naming.is_limited()).count()
     }
 }
 
 impl FormerNaming {
     pub(crate) fn is_empty(&self) -> bool {
         !self.renames() && self.raised.is_empty()
+    }
+
+    /// Whether it counts towards [`RULES_MAX`]. Rules without operations are kept only for listed
+    /// routes, whichever release stored them.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.rules.as_ref().is_some_and(|rules| !rules.only_lists && !rules.operations.is_empty())
     }
 
     /// Whether it can give a request another name than the active policy does.

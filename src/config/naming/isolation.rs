@@ -44,7 +44,7 @@ impl Isolation {
 impl PolicyChange<'_> {
     /// Updates the [`Isolation`] of every naming in `history`, which ends with this change.
     pub(super) fn record_isolation(&self, history: &mut NamingHistory) {
-        if history.rules_count() == 0 {
+        if history.namings.iter().all(|naming| naming.rules.is_none()) {
             return;
         }
         let successions = self.isolated_successions();

@@ -101,6 +101,22 @@ fn graphql_profile_changes_names_only_with_json_fields() {
 }
 
 #[test]
+fn only_changes_that_do_more_than_list_routes_count_towards_the_limit() {
+    let before = operation("POST /v1/{*rest}", "name = 'all'");
+    let inside = operation("POST /v1/pay", "money = true");
+    for (after, expected) in [
+        (before.clone() + &operation("POST /other", "isolate = 'credential'"), 0),
+        (before.clone() + &inside, 0),
+        (before.replace("'all'", "'renamed'") + &inside, 1),
+        (format!("[defaults]\nscope = 'account'\n{before}{inside}"), 1),
+        (inside.clone(), 1),
+    ] {
+        let stored = NamingHistory::decode(&history(&[&before, &after]).0.encode()).unwrap();
+        assert_eq!((stored.namings.len(), stored.rules_count()), (1, expected), "{after}");
+    }
+}
+
+#[test]
 fn new_route_keeps_only_the_unlisted_paths_that_it_takes() {
     let listed = operation("POST /a/{id}", "name = 'a'");
     let names = ["a", "POST /a/x", "POST /a/y", "POST /b", "PATCH /a/x"];

@@ -96,6 +96,10 @@ pub(super) async fn candidates(
     let mut candidates = Vec::new();
     // The active rules name former records too, for a former owner of the API key or a former home.
     for (index, former) in former.chain([None]).map(Option::unzip) {
+        // Most policies that were replaced to list a route have nothing to do with this request.
+        if !keys.has_any_of(index) {
+            continue;
+        }
         let (policy, end) = former.map_or((active, NamingEnd::OPEN), |it| (&it.policy, it.end()));
         for (position, reading) in readings(active, index, subject).iter().enumerate() {
             let route = &reading.route;
@@ -204,6 +208,10 @@ impl FormerKeys {
             }
         }
         Self(all)
+    }
+
+    fn has_any_of(&self, index: Option<usize>) -> bool {
+        self.0.range((index, 0)..=(index, usize::MAX)).next().is_some()
     }
 
     /// Whether a former policy found any of them.

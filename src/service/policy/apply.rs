@@ -131,7 +131,7 @@ pub(crate) enum ApplyError {
     #[error(
         "at most {RULES_MAX} former namings of operations and {} MiB of them in all can drain at \
          once; see `oncegate cluster status`, then wait for one to drain or drop one with \
-         `oncegate policy abandon`",
+         `oncegate policy abandon`, after which its keys can execute again",
         FORMER_NAMINGS_BYTES_MAX >> 20
     )]
     TooManyNamings,

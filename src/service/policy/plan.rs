@@ -131,13 +131,36 @@ impl Plan {
         if update.abandon_old_names {
             let raised = std::mem::take(&mut naming.raised);
             *naming = FormerNaming { id: naming.id, raised, ..FormerNaming::default() };
-        } else if self.report.renames
-            && (self.history.rules_count() > RULES_MAX
-                || self.history.encode().len() > FORMER_NAMINGS_BYTES_MAX)
-        {
-            return Err(ApplyError::TooManyNamings);
+        } else if self.report.renames {
+            self.check_limits(&place(&update.folder))?;
         }
         self.replaced = Some(old);
+        Ok(())
+    }
+
+    /// Refuses a change that exceeds a limit on former namings, and warns in its last quarter.
+    fn check_limits(&mut self, file: &Path) -> Result<(), ApplyError> {
+        let is_limited = self.history.namings.last().is_some_and(FormerNaming::is_limited);
+        let count = if is_limited { self.history.rules_count() } else { 0 };
+        let bytes = self.history.encode().len();
+        if count > RULES_MAX || bytes > FORMER_NAMINGS_BYTES_MAX {
+            return Err(ApplyError::TooManyNamings);
+        }
+
+        let used = if count >= RULES_MAX / 4 * 3 {
+            format!("{count} of the {RULES_MAX}")
+        } else if bytes >= FORMER_NAMINGS_BYTES_MAX / 4 * 3 {
+            format!("{} of the {} MiB of", bytes >> 20, FORMER_NAMINGS_BYTES_MAX >> 20)
+        } else {
+            return Ok(());
+        };
+        let message = format!(
+            "with this change, {used} former namings are in use. Beyond that limit, a change that \
+             renames records is refused, so combine such changes; `oncegate cluster status` shows \
+             when each naming ends"
+        );
+        let warning = Diagnostic::of_file(file, "former-namings-low", message);
+        self.report.warnings.push(Diagnostic { severity: Severity::Warning, ..warning });
         Ok(())
     }
 

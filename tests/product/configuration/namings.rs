@@ -5,6 +5,7 @@ mod former_names;
 mod frameworks;
 mod history;
 mod imports;
+mod limits;
 mod property;
 mod wire;
 mod workers;
