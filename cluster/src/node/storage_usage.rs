@@ -1,29 +1,29 @@
 //! Measures this node's storage, and the tenants that hold most of it.
 
+mod ranking;
 mod signals;
 
-use std::cmp::Reverse;
 use std::sync::Arc;
 
+use self::ranking::Ranking;
 use self::signals::Signals;
 use super::Inner;
 use super::background::free_bytes;
 use crate::capacity::{Meter, REPORT_INTERVAL, Reading, StorageReport, TenantUse};
 use crate::clock;
-use crate::raft::{tallies, tenant_tallies};
+use crate::raft::{tallies, tenant_tallies, tenant_tally};
 use crate::runtime::memory;
-
-/// A report names this many tenants by their size, and as many by their share of a quota.
-const TENANTS_MAX: usize = 5;
+use crate::storage::records::Tally;
 
 /// Runs until the node stops.
 pub(super) async fn run(inner: Arc<Inner>) {
     let mut meter = Meter::default();
+    let mut ranking = Ranking::default();
     let mut signals = Signals::new(inner.config.id);
     loop {
         if let Some(reading) = read(&inner) {
             let measured = meter.measure(reading, clock::now());
-            let tenants = notable_tenants(&inner).await;
+            let tenants = notable_tenants(&inner, &mut ranking).await;
             let report = StorageReport { tenants, is_full: inner.disk.is_low(), ..measured };
 
             inner.router.capacity.reports().insert(inner.config.id, report.clone());
@@ -48,14 +48,8 @@ fn read(inner: &Inner) -> Option<Reading> {
 }
 
 /// Chooses tenants by the local replicas, and adds what they have in other shards.
-async fn notable_tenants(inner: &Inner) -> Vec<TenantUse> {
-    let mut tenants = local_tenants(inner);
-    tenants.sort_by_key(|tenant| Reverse(tenant.bytes));
-
-    let mut smaller = tenants.split_off(TENANTS_MAX.min(tenants.len()));
-    smaller.retain(|tenant| tenant.share() > 0.0);
-    smaller.sort_by(|one, other| other.share().total_cmp(&one.share()));
-    tenants.extend(smaller.into_iter().take(TENANTS_MAX));
+async fn notable_tenants(inner: &Inner, ranking: &mut Ranking) -> Vec<TenantUse> {
+    let mut tenants = local_tenants(inner, ranking);
     if tenants.is_empty() {
         return tenants;
     }
@@ -69,15 +63,17 @@ async fn notable_tenants(inner: &Inner) -> Vec<TenantUse> {
     tenants
 }
 
-fn local_tenants(inner: &Inner) -> Vec<TenantUse> {
+fn local_tenants(inner: &Inner, ranking: &mut Ranking) -> Vec<TenantUse> {
     let metadata = inner.router.metadata();
     let Some(policy) = &metadata.policy else { return Vec::new() };
 
-    let tenants = tenant_tallies(&inner.records).into_iter().map(|(tenant, tally)| {
+    let usage = |(tenant, tally): (String, Tally)| {
         let quota = policy.terms.quotas.get(&tenant).copied().unwrap_or_default();
         let is_default = inner.quotas.defaults_of(&tenant, quota).is_some();
         TenantUse { tenant, keys: tally.records, bytes: tally.bytes, quota, is_default }
-    });
+    };
     // Shadow mode has the empty name, and its cap refuses no request.
-    tenants.filter(|it| !it.tenant.is_empty()).collect()
+    let all = || tenant_tallies(&inner.records).filter(|(name, _)| !name.is_empty()).map(usage);
+    let one = |name: &str| usage((name.to_owned(), tenant_tally(&inner.records, name)));
+    ranking.next_report(|| all().collect(), one)
 }

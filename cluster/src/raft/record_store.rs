@@ -255,11 +255,10 @@ pub(crate) fn tenant_tally(records: &Records, tenant: &str) -> Tally {
 }
 
 /// The tally of each tenant's live records on this node.
-pub(crate) fn tenant_tallies(records: &Records) -> BTreeMap<String, Tally> {
-    let tenants = records.tallies().filter_map(|(group, tally)| {
+pub(crate) fn tenant_tallies(records: &Records) -> impl Iterator<Item = (String, Tally)> {
+    records.tallies().filter_map(|(group, tally)| {
         Some((String::from_utf8_lossy(group.strip_prefix(LIVE)?).into_owned(), tally))
-    });
-    tenants.collect()
+    })
 }
 
 /// The tally of a tenant's live records in one shard.
@@ -269,7 +268,7 @@ pub(super) fn tenant_tally_in(records: &ShardRecords, tenant: &str) -> Tally {
 
 /// The tallies of this node's live records and tombstones.
 pub(crate) fn tallies(records: &Records) -> (Tally, Tally) {
-    (records.tally_over(|group| group.starts_with(LIVE)), records.tally(TOMBSTONES))
+    (records.tally_over(|kind| kind == LIVE), records.tally(TOMBSTONES))
 }
 
 #[cfg(test)]

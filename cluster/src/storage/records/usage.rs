@@ -3,7 +3,7 @@
 //! There are few groups, so a shard caches all its counters. Each update commits with the records
 //! that caused it, which keeps them consistent across restarts. Node-wide sums are not persisted.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -59,7 +59,14 @@ pub(super) struct Tallies {
 
 /// The sums over all shards of a node. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sums(Arc<Mutex<HashMap<Slice, Tally>>>);
+pub(super) struct Sums(Arc<Mutex<SumTables>>);
+
+#[derive(Debug, Default)]
+struct SumTables {
+    groups: HashMap<Slice, Tally>,
+    /// By the first byte of a group, so that a total does not visit every tenant.
+    kinds: BTreeMap<Option<u8>, Tally>,
+}
 
 impl Tally {
     fn shifted(self, by: Shift) -> Self {
@@ -170,16 +177,16 @@ impl Tallies {
 
 impl Sums {
     pub(super) fn of(&self, group: &[u8]) -> Tally {
-        lock(&self.0).get(group).copied().unwrap_or_default()
+        lock(&self.0).groups.get(group).copied().unwrap_or_default()
     }
 
     pub(super) fn all(&self) -> HashMap<Slice, Tally> {
-        lock(&self.0).clone()
+        lock(&self.0).groups.clone()
     }
 
     pub(super) fn over(&self, counts: impl Fn(&[u8]) -> bool) -> Tally {
         let sums = lock(&self.0);
-        let counted = sums.iter().filter(|(group, _)| counts(group));
+        let counted = sums.kinds.iter().filter(|(kind, _)| counts(kind.as_slice()));
         counted.fold(Tally::default(), |sum, (_, tally)| Tally {
             records: sum.records + tally.records,
             bytes: sum.bytes + tally.bytes,
@@ -188,8 +195,12 @@ impl Sums {
 
     fn shift(&self, group: &Slice, by: Shift) {
         let mut sums = lock(&self.0);
-        let after = sums.get(group).copied().unwrap_or_default().shifted(by);
-        set(&mut sums, group, after);
+        let before = sums.groups.get(group).copied().unwrap_or_default();
+        let after = Some(before.shifted(by)).filter(|after| after.records > 0).unwrap_or_default();
+        set(&mut sums.groups, group, after);
+
+        let kind = sums.kinds.entry(group.first().copied()).or_default();
+        *kind = kind.shifted(Shift::between(before, after));
     }
 }
 
