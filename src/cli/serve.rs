@@ -50,7 +50,8 @@ const IMAGE_CONFIG: &str = "/etc/oncegate/oncegate.toml";
     oncegate serve --upstream http://127.0.0.1:3000 --data-dir /data --backup s3://backups/keys\n  \
     oncegate serve --config oncegate.toml --policy policy.toml\n\n\
     Without --config, ONCEGATE_SECRET encrypts the records and admits other nodes. Generate it \
-    once with `openssl rand -hex 32`, and keep a copy: a restore needs it.")]
+    once with `openssl rand -hex 32`, and keep a copy: a restore needs it. In a list such as \
+    NEW,decrypt:OLD, the old value still decrypts, but admits nobody.")]
 pub(super) struct ServeArgs {
     /// The process file, oncegate.toml
     #[arg(long, value_name = "FILE")]

@@ -1,5 +1,7 @@
 //! The encryption key file: one 256-bit key per line. The first encrypts, and all decrypt.
 
+mod variable;
+
 use std::fmt;
 use std::path::Path;
 
@@ -8,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::hmac::{self, HMAC_SHA256};
 
+pub(crate) use self::variable::SecretList;
 use crate::net::text_file;
 
 const FILE_BYTES_MAX: usize = 64 << 10;
@@ -66,8 +69,8 @@ impl Key {
 impl Keyring {
     /// Reads a key file. Errors never quote its content.
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
-        if let Some(lines) = path.to_str().and_then(variable_lines) {
-            return Self::parse(&lines?);
+        if let Some(list) = path.to_str().and_then(SecretList::read) {
+            return Self::parse(&list?.key_lines());
         }
         Self::parse(&text_file::read(path, FILE_BYTES_MAX).map_err(|error| error.to_string())?)
     }
@@ -78,9 +81,8 @@ impl Keyring {
         for (number, line) in (1..).zip(text.lines()) {
             let line = line.split_once('#').map_or(line, |(key, _comment)| key).trim();
             if !line.is_empty() {
-                let secret = from_hex(line).or_else(|| BASE64.decode(line).ok()?.try_into().ok());
                 keys.push(Key::derive(
-                    secret.ok_or(format!("line {number} is invalid; {FORMAT}"))?,
+                    decode(line).ok_or(format!("line {number} is invalid; {FORMAT}"))?,
                 ));
             }
         }
@@ -106,11 +108,9 @@ impl Keyring {
     }
 }
 
-/// The comma-separated secrets of `env:NAME`, one per line. `None` if `source` names a file.
-pub(super) fn variable_lines(source: &str) -> Option<Result<String, String>> {
-    let value = std::env::var_os(source.strip_prefix(FROM_VARIABLE)?);
-    let lines = value.map(|it| it.to_string_lossy().replace('\u{feff}', "").replace(',', "\n"));
-    Some(lines.ok_or_else(|| "the variable is not set".to_owned()))
+/// Parses a key in hex or Base64.
+fn decode(text: &str) -> Option<[u8; 32]> {
+    from_hex(text).or_else(|| BASE64.decode(text).ok()?.try_into().ok())
 }
 
 fn mac<const N: usize>(key: &hmac::Key, message: &[u8]) -> [u8; N] {

@@ -7,6 +7,7 @@ pub(super) mod network;
 pub(super) mod options;
 pub(crate) mod regions;
 pub(super) mod resources;
+mod secret;
 pub(super) mod tls;
 pub(crate) mod upstream;
 pub(crate) mod webhook;
@@ -20,14 +21,13 @@ use std::path::{Path, PathBuf};
 
 use bytesize::ByteSize;
 use cluster::placement::SLOTS;
-use cluster::{Address, NodeId, Peer, Secret};
+use cluster::{Address, NodeId, Peer};
 use protocol::Millis;
 use protocol::policy::ResponseSource;
 
 use self::address::{distinct, host_and_port, listen_addr, unreachable_address};
 use self::resources::ResourceSettings;
 use self::upstream::GatewayOptions;
-use super::keyring::variable_lines;
 use super::operation::lint;
 use super::syntax::diagnostic::{ConfigError, Diagnostic, Diagnostics};
 use super::syntax::file::document;
@@ -35,7 +35,6 @@ use super::syntax::limits::{NODE_IDS, invalid_region, invalid_zone, read_file};
 use super::syntax::section::{Located, Section};
 use super::{ApiSettings, ClusterSettings, GatewaySettings, NodeSettings, Process, ProcessOptions};
 use crate::admission::BodyMemory;
-use crate::net::text_file;
 use crate::net::tls::ServerFiles;
 
 /// The shard count of a file that names none. Existing clusters depend on it.
@@ -184,10 +183,7 @@ fn cluster_settings(section: &Section<'_>) -> Option<ClusterSettings> {
     }
     let shards = section.number("shards", 1..=u64::from(SLOTS));
     let shards = section.effective("shards", shards, SHARDS_DEFAULT);
-    let mut secret = section.require("secret_file", secret_file(section, "secret_file"));
-    if let Some(previous) = secret_file(section, "previous_secret_file") {
-        secret = secret.map(|secret| secret.with_fallback(&previous));
-    }
+    let secret = secret::read(section);
     let peers = section.require("peers", section.tables("peers", "peer", None));
     let peers = peers.and_then(|tables| peers_settings(section, &tables));
     let policy = section.text("policy");
@@ -203,46 +199,6 @@ fn cluster_settings(section: &Section<'_>) -> Option<ClusterSettings> {
         peers: peers?,
         policy: policy.map(|path| beside(section.findings.file(), path.value)),
     })
-}
-
-/// Reads the cluster secret, trimming surrounding whitespace.
-///
-/// Earlier releases count a byte order mark as part of the secret, so the raw bytes remain the
-/// secret, and the decoded text is accepted as well.
-fn secret_file(section: &Section<'_>, setting: &'static str) -> Option<Secret> {
-    let name = section.text(setting)?;
-    if let Some(lines) = variable_lines(name.value) {
-        let wrong = |error| section.wrong_value(setting, &format!("({}): {error}", name.value));
-        return lines.and_then(|lines| listed_secrets(&lines)).map_err(wrong).ok();
-    }
-    let path = beside(section.findings.file(), name.value);
-    let bytes = match fs::read(&path) {
-        Ok(bytes) => bytes,
-        Err(error) => {
-            section.wrong_value(setting, &format!("({}): {error}", path.display()));
-            return None;
-        }
-    };
-    warn_if_readable(section.findings, &name.at, &path);
-    let secret = Secret::new(bytes.trim_ascii().to_vec());
-    if secret.is_none() {
-        let message =
-            format!("({}) must hold at least {} bytes", path.display(), Secret::BYTES_MIN);
-        section.wrong_value(setting, &message);
-    }
-    let text = text_file::decode(bytes.as_slice(), usize::MAX).unwrap_or_default();
-    match Secret::new(text.trim_ascii().into()) {
-        Some(decoded) => Some(secret?.with_fallback(&decoded)),
-        None => secret,
-    }
-}
-
-/// The secret on the first line, with the others as fallbacks. A comment is never a secret.
-fn listed_secrets(lines: &str) -> Result<Secret, String> {
-    let lines = lines.lines().map(|line| line.split_once('#').map_or(line, |it| it.0).trim());
-    let secrets = lines.filter(|it| !it.is_empty()).map(|it| Secret::new(it.into()));
-    let secret = secrets.reduce(|first, next| Some(first?.with_fallback(&next?))).flatten();
-    secret.ok_or_else(|| format!("each secret needs at least {} bytes", Secret::BYTES_MIN))
 }
 
 /// Warns if a secret file is world-readable.

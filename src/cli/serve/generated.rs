@@ -18,7 +18,7 @@ use super::redeploy::Deployment;
 use crate::cli::data_dir::{ADMIN_TOKEN, DataDir, GENERATED, NODE_DATA, PROCESS_FILE};
 use crate::cli::listen::bind_both_families;
 use crate::cli::{CliError, DEFAULT_POLICY, InitialPolicy, bind, folder, read_policy, variable};
-use crate::config::keyring::{FROM_VARIABLE, Keyring};
+use crate::config::keyring::{FROM_VARIABLE, Keyring, SecretList};
 use crate::config::{ConfigError, Policy, Process, Severity, is_loopback};
 use crate::net::object_storage::Location;
 use crate::server::runtime::STARTUP_WAIT;
@@ -142,9 +142,16 @@ fn key_ids() -> Result<Vec<String>, CliError> {
     if variable(SECRET).is_none() {
         return Ok(Vec::new());
     }
-    let rule = format!("{SECRET} must be 32 bytes in hex or Base64; run `openssl rand -hex 32`");
-    let keys = Keyring::read(Path::new(&format!("{FROM_VARIABLE}{SECRET}")));
-    keys.map(|keys| keys.ids()).map_err(|_| CliError::Message(rule))
+    let source = format!("{FROM_VARIABLE}{SECRET}");
+    if let Some(Err(error)) = SecretList::read(&source) {
+        return Err(CliError::Message(format!("{SECRET}: {error}")));
+    }
+
+    let rule = format!(
+        "{SECRET} must be 32 bytes in hex or Base64, or a list of such values, as in \
+         NEW,decrypt:OLD; run `openssl rand -hex 32`"
+    );
+    Keyring::read(Path::new(&source)).map(|keys| keys.ids()).map_err(|_| CliError::Message(rule))
 }
 
 /// Why starting with these options would forget keys, or leave the node unable to serve them.

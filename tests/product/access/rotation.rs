@@ -1,6 +1,8 @@
 //! Rolling restarts that change the cluster secret, enable peer TLS or move a node.
 
 use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crate::support::cluster::{Cluster, Node, Setup};
 use crate::support::http::Order;
@@ -73,6 +75,62 @@ fn the_cluster_secret_rotates_by_rolling_restart() {
         assert_eq!(changed.code(), "key-reused");
         assert_eq!(upstream.executions(&order.key), 1);
         assert_refused(&mut cluster, new, SECRET, "proof of another secret").await;
+    });
+}
+
+fn set_secret(cluster: &mut Cluster, value: String) {
+    cluster.environment = vec![("ONCEGATE_SECRET", &*value.leak())];
+}
+
+#[test]
+fn leaked_secret_is_shut_out_under_traffic_and_still_decrypts() {
+    run(async {
+        let (mut cluster, upstream) = prepare().await;
+        let [old, new] = ["ab", "cd"].map(|byte| byte.repeat(32));
+        let source = "\"env:ONCEGATE_SECRET\"";
+        for node in 0..3 {
+            edit(&cluster, node, "\"cluster.secret\"", source);
+            edit(&cluster, node, "[api]", &format!("[encryption]\nkey_file = {source}\n[api]"));
+        }
+        set_secret(&mut cluster, old.clone());
+        start_all(&mut cluster).await;
+        let gateways = [0, 1, 2].map(|node| cluster.gateway(node));
+        let mut orders = vec![Order::new("early")];
+        assert_eq!(orders[0].deliver(gateways[0]).await.status, 201);
+
+        let is_done = AtomicBool::new(false);
+        let traffic = async {
+            while !is_done.load(Ordering::SeqCst) {
+                let order = Order::new(&fresh_key());
+                let response = order.try_post(gateways[rand::random_range(0..3)]).await;
+                if response.is_ok_and(|response| response.status == 201) {
+                    orders.push(order);
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        let replacement = async {
+            for value in [format!("{old},{new}"), format!("{new},decrypt:{old}")] {
+                set_secret(&mut cluster, value);
+                // The process files stay as they are.
+                roll(&mut cluster, source, source).await;
+            }
+            is_done.store(true, Ordering::SeqCst);
+        };
+        tokio::join!(traffic, replacement);
+
+        for (order, gateway) in orders.iter().zip(gateways.iter().cycle()) {
+            assert!(order.deliver(*gateway).await.is_replay());
+            assert_eq!(upstream.executions(&order.key), 1);
+        }
+
+        // Node 3 restarted last, so no peer has offered it the old value since.
+        cluster.kill(0);
+        let logged = cluster.log(2).len();
+        set_secret(&mut cluster, old);
+        cluster.start(0, &[]);
+        let is_refused = async || cluster.log(2)[logged..].contains("proof of another secret");
+        until("the old value is refused", is_refused).await;
     });
 }
 

@@ -266,8 +266,17 @@ fn secret_stays_off_the_disk_and_rotates() {
             host.set("ONCEGATE_SECRET", wrong);
             host.refuses("", words).await;
         }
-        host.set("ONCEGATE_SECRET", format!("{next}, {SECRET}\r\n"));
+        host.set("ONCEGATE_SECRET", format!("decrypt:{SECRET},{next}"));
+        host.refuses("", "the first value encrypts").await;
+        host.set("ONCEGATE_SECRET", format!("{next},decrypt:{SECRET}"));
+        host.set("PREVIOUS", SECRET);
+        host.refuses("--set cluster.previous_secret_file=env:PREVIOUS", "admits a value").await;
         assert!(order.deliver(host.deploy("").await.gateway).await.is_replay());
+
+        host.set("ONCEGATE_SECRET", format!("{next}, {SECRET}\r\n"));
+        let node = host.deploy("").await;
+        assert!(order.deliver(node.gateway).await.is_replay());
+        node.logs("2 values of env:ONCEGATE_SECRET admit nodes").await;
         assert_eq!(upstream.ledger().len(), 1);
     });
 }
