@@ -74,6 +74,8 @@ pub struct Cluster {
     pub doors: BTreeMap<u8, SocketAddr>,
     /// The flags of the nodes that start without a process file.
     pub(crate) flags: BTreeMap<u8, Vec<String>>,
+    /// `ONCEGATE_SECRET`, for the processes and commands that start from now on.
+    pub(crate) secret: Option<String>,
     endpoints: Endpoints,
     environment: Vec<(String, String)>,
     namespaces: bool,
@@ -111,6 +113,7 @@ impl Cluster {
             binary: binary.canonicalize()?,
             doors,
             flags: BTreeMap::new(),
+            secret: None,
             endpoints: Arc::new(endpoints),
             environment: setup.environment,
             namespaces,
@@ -168,9 +171,9 @@ impl Cluster {
         self.folder.join(format!("{id}.toml")).display().to_string()
     }
 
-    /// The variable that holds the secret of nodes which start from flags.
+    /// The variable that holds the secret, unless that is in a file.
     pub(crate) fn secret(&self) -> Option<(&'static str, String)> {
-        (!self.flags.is_empty()).then(|| ("ONCEGATE_SECRET", crate::policy::digest("flags")))
+        self.secret.clone().map(|secret| ("ONCEGATE_SECRET", secret))
     }
 
     /// A node's log output, across restarts.
@@ -193,9 +196,9 @@ impl Cluster {
         } else {
             Command::new(&self.binary)
         };
-        command.arg(if is_gateway(node) { "gateway" } else { "serve" });
+        command.arg(if is_gateway(node) { "gateway" } else { "serve" }).envs(self.secret());
         match self.flags.get(&node) {
-            Some(flags) => command.args(flags).envs(self.secret()),
+            Some(flags) => command.args(flags),
             None => command.arg("--config").arg(file(&format!("{node}.toml"))),
         };
         if !is_gateway(node) {

@@ -26,6 +26,7 @@ pub(crate) const ELECTION_TIME: Duration = Duration::from_secs(4);
 pub(crate) struct FormerHosts {
     folder: PathBuf,
     binary: PathBuf,
+    secret: Option<(&'static str, String)>,
     endpoints: Endpoints,
     processes: Vec<Child>,
 }
@@ -62,6 +63,7 @@ impl FormerHosts {
         Ok(Self {
             folder: cluster.folder.clone(),
             binary: cluster.binary.clone(),
+            secret: cluster.secret(),
             endpoints: Arc::new(endpoints),
             processes: Vec::new(),
         })
@@ -79,6 +81,7 @@ impl FormerHosts {
             let log = File::options().create(true).append(true).open(self.file(*node, "log"))?;
             let mut command = Command::new(&self.binary);
             command.args(["serve", "--config"]).arg(self.file(*node, "toml"));
+            command.envs(self.secret.clone());
             command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
             self.processes.push(command.spawn()?);
         }

@@ -18,6 +18,7 @@ mod former_hosts;
 mod growth;
 mod intent;
 mod journal;
+mod leaked_secret;
 mod ledger;
 mod liveness;
 mod long_outage;

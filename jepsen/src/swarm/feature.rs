@@ -178,6 +178,8 @@ pub(super) enum Action {
     FormerHosts,
     /// Switch all machines off for eight days, and perhaps accept the clock step
     LongOutage,
+    /// Replace the cluster secret and the encryption key, and shut the old value out
+    LeakedSecret,
     /// Kill one process or all
     Kill,
     /// Suspend a node

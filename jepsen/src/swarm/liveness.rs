@@ -33,7 +33,7 @@ const ANSWERS_MAX: u32 = 80;
 /// The reads of unfinished stored requests after which one is stuck. They take at least 90 s.
 const STORED_POLLS_MAX: u32 = 180;
 
-const CONCURRENT_RETRIES: usize = 16;
+pub(super) const CONCURRENT_RETRIES: usize = 16;
 
 impl World {
     /// Checks that each process serves a request or reports that it is not ready.

@@ -76,6 +76,7 @@ impl Plan {
             actions.insert(at, Action::FormerHosts);
         }
         add_long_outage(&mut actions, random);
+        add_leaked_secret(&mut actions, random);
         let steps = actions.into_iter().zip(1..);
         Self {
             seed,
@@ -96,6 +97,7 @@ impl Plan {
             }
             Feature::Setting(Setting::Continuous) if self.does(Action::RestartEmpty) => true,
             Feature::Setting(Setting::Encryption) if self.does(Action::RotateEncryption) => true,
+            Feature::Setting(Setting::Encryption) if self.does(Action::LeakedSecret) => true,
             Feature::Setting(Setting::Encryption) if self.sets(Setting::Stored) => true,
             // The previous release lets the refused caller pay.
             Feature::Setting(Setting::PathCheck) if self.does(Action::Upgrade) => false,
@@ -112,6 +114,13 @@ impl Plan {
 
     pub(super) fn does(&self, action: Action) -> bool {
         self.steps.iter().any(|step| step.action == action)
+    }
+
+    /// Whether `ONCEGATE_SECRET` is the cluster secret and the encryption key.
+    pub(super) fn has_secret_variable(&self) -> bool {
+        // That rotation needs a file, which processes reload.
+        let needs_key_file = self.does(Action::RotateEncryption);
+        self.does(Action::Grow) || (self.does(Action::LeakedSecret) && !needs_key_file)
     }
 
     /// The same plan without a feature, or without every step of an action.
@@ -141,7 +150,7 @@ fn actions(random: &mut StdRng) -> Vec<Action> {
         .filter(|action| !Action::REPLICA_FAULTS.contains(action))
         .filter(|action| !Action::JOURNAL_FAULTS.contains(action))
         .filter(|action| !matches!(action, Action::Grow | Action::LoseDisk | Action::FormerHosts))
-        .filter(|action| *action != Action::LongOutage)
+        .filter(|action| !matches!(action, Action::LongOutage | Action::LeakedSecret))
         .partition(|action| action.loses_the_cluster());
     // Few kinds of action in each run make it likely that one repeats, or undoes itself.
     let mut actions = subset(others.into_iter(), random.random_range(3..=6), random);
@@ -194,6 +203,15 @@ fn add_long_outage(actions: &mut Vec<Action>, random: &mut StdRng) {
         let upgrade = actions.iter().position(|action| *action == Action::Upgrade);
         let at = random.random_range(upgrade.unwrap_or(0) + 1..=actions.len());
         actions.insert(at, Action::LongOutage);
+    }
+}
+
+fn add_leaked_secret(actions: &mut Vec<Action>, random: &mut StdRng) {
+    if random.random_bool(0.35) {
+        // The previous release cannot shut a value out.
+        let upgrade = actions.iter().position(|action| *action == Action::Upgrade);
+        let at = random.random_range(upgrade.unwrap_or(0) + 1..=actions.len());
+        actions.insert(at, Action::LeakedSecret);
     }
 }
 

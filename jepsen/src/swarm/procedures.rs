@@ -160,8 +160,9 @@ impl World {
     }
 
     /// One step of a rolling restart.
-    async fn restart(&mut self, id: u8) -> Result<(), String> {
-        if !is_gateway(id) {
+    pub(super) async fn restart(&mut self, id: u8) -> Result<(), String> {
+        // No cluster can spare its only node.
+        if !is_gateway(id) && self.context.cluster.nodes().len() > 1 {
             let path = format!("cluster/safe-to-stop?node={id}");
             self.watch(&path, "a safe stop", |verdict| verdict["safe"] == true).await?;
         }

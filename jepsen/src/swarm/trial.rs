@@ -98,7 +98,11 @@ impl World {
 
     async fn follow_plan(&mut self) -> Result<(), String> {
         if self.plan.sets(Setting::Encryption) {
-            self.policy.key_id = Some(self.add_encryption_key().await?.1);
+            self.policy.key_id = Some(if self.plan.has_secret_variable() {
+                self.key_id_of_variable().await?
+            } else {
+                self.add_encryption_key().await?.1
+            });
         }
         if self.plan.does(Action::Grow) {
             self.use_flags()?;
@@ -212,6 +216,7 @@ impl World {
             Action::LoseDisk => self.lose_disk().await?,
             Action::FormerHosts => self.boot_former_hosts().await?,
             Action::LongOutage => self.switch_off_for_days().await?,
+            Action::LeakedSecret => self.replace_leaked_secret().await?,
             Action::Send | Action::Kill | Action::Pause | Action::Network => {}
             Action::Clock | Action::Fsync | Action::Disk => {}
         }

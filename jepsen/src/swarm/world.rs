@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::application::{Application, Deployment};
 use super::feature::{Action, Setting};
+use super::leaked_secret::VARIABLE;
 use super::oracle::Violation;
 use super::plan::{Plan, Step};
 use super::policy::Policy;
@@ -22,6 +23,7 @@ use crate::cluster::{Cluster, Setup};
 use crate::history::Recorder;
 use crate::layout::{FIRST_GATEWAY, Size, is_gateway, reserve};
 use crate::nemesis::{self, Context, Fault, Healing, clock, disk};
+use crate::policy::digest;
 use crate::script::Scripts;
 use crate::tool;
 
@@ -138,6 +140,7 @@ impl World {
         };
         let mut cluster = Cluster::prepare(setup).await.map_err(text)?;
         cluster.want(FIRST_GATEWAY, plan.sets(Setting::Standalone));
+        cluster.secret = plan.has_secret_variable().then(|| digest("the first secret"));
         SIZE.everybody().try_for_each(|id| configure(plan, &cluster, id, [api, second]))?;
         Ok(Self {
             plan: plan.clone(),
@@ -299,6 +302,9 @@ fn configure(
     config = config.replace("threads = 3", "threads = 1").replace("threads = 2", "threads = 1");
     if plan.sets(Setting::Encryption) {
         config += "[encryption]\nkey_file = 'encryption.key'\n";
+    }
+    if plan.has_secret_variable() {
+        config = config.replace("cluster.secret", VARIABLE).replace("encryption.key", VARIABLE);
     }
     if plan.sets(Setting::Continuous) && !is_gateway(id) {
         config += "[backup]\nurl = 'backup'\n";
