@@ -137,6 +137,7 @@ fn admin_routes() -> Router<Arc<Api>> {
         .route("/v1/admin/records/reject", post(admin::reject))
         .route("/v1/admin/records/forget", post(admin::forget))
         .route("/v1/admin/records/erase", post(admin::erase))
+        .route("/v1/admin/records/erasure", get(admin::erasure))
         .route("/v1/admin/records/import", post(admin::import))
         .route("/v1/admin/audit", get(admin::list_audit))
         .route("/v1/admin/credential", post(admin::name_credential))

@@ -22,6 +22,7 @@ mod search;
 pub(crate) mod shard_sets;
 mod sizing;
 pub(crate) mod traffic;
+pub(crate) mod wipes;
 mod zones;
 
 use std::sync::Arc;

@@ -82,6 +82,8 @@
 //! | [`HEALTH_WITH_STORAGE`] | a kind of storage, then a report | to a process that requests it |
 //! | [`HEALTH_WITH_DUPLICATES`] | rejected processes, then the above | likewise |
 //! | [`STORAGE_REPORT`] | `capacity::StorageReport` | between processes |
+//! | [`WIPE_RECEIPT`] | `control::wipes::Receipt` | file `wiped` of a data directory |
+//! | [`WIPED`] | `control::wipes::Wipe` | between processes |
 //! | [`AWAITS_HOLDER`] | a record's name; a `bool` | to a leader; its response |
 //! | [`TRAFFIC_LEVEL`], [`TRAFFIC_OFFERS`] | `health::traffic` | between processes |
 //! | [`SERVICE_PASSES`], [`SERVICE_PASS`] | `health::services` | between processes |
@@ -250,6 +252,8 @@ pub(crate) const HEALTH_WITH_PAUSES: u8 = 2;
 pub(crate) const HEALTH_WITH_STORAGE: u8 = 3;
 pub(crate) const HEALTH_WITH_DUPLICATES: u8 = 4;
 pub(crate) const STORAGE_REPORT: u8 = 1;
+pub(crate) const WIPE_RECEIPT: u8 = 1;
+pub(crate) const WIPED: u8 = 1;
 pub(crate) const AWAITS_HOLDER: u8 = 1;
 pub(crate) const TRAFFIC_LEVEL: u8 = 1;
 pub(crate) const TRAFFIC_OFFERS: u8 = 1;

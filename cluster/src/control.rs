@@ -13,6 +13,7 @@ mod scan_limiter;
 pub mod stats;
 pub(crate) mod status;
 pub(crate) mod stored;
+pub(crate) mod wipes;
 
 use std::sync::Arc;
 
@@ -25,6 +26,7 @@ use self::queries::Queries;
 use self::scan_limiter::ScanLimiter;
 use self::stats::Stats;
 use self::status::StatusReporter;
+use self::wipes::Wipes;
 use crate::router::Router;
 
 /// The control services of one process.
@@ -35,6 +37,7 @@ pub(crate) struct ControlPlane {
     pub(crate) queries: Arc<Queries>,
     pub(crate) stats: Stats,
     pub(crate) status: StatusReporter,
+    pub(crate) wipes: Wipes,
 }
 
 impl ControlPlane {
@@ -47,6 +50,7 @@ impl ControlPlane {
             queries: Arc::new(Queries::new(router.clone())),
             stats: Stats::new(router.clone()),
             status: StatusReporter::new(router.clone(), scans),
+            wipes: Wipes::new(router.clone()),
         }
     }
 }

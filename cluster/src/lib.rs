@@ -74,6 +74,7 @@ pub mod internal {
     pub use crate::client::reports::received_reports;
     pub use crate::client::scan::ScanPage;
     pub use crate::client::traffic::{compare_services, has_lost_services};
+    pub use crate::client::wipes::{request_wipe, wipe_progress};
     pub use crate::client::{ClaimOptions, RecordClient};
     pub use crate::flow::Claimant;
     pub use crate::health::EphemeralStorage;

@@ -15,6 +15,7 @@ mod log_memory;
 mod membership;
 pub(crate) mod prepare;
 mod rebuild;
+mod reclaim;
 mod relocation;
 mod rename_recovery;
 mod replicas;
@@ -23,6 +24,7 @@ mod saved_time;
 mod shard_engines;
 mod shard_sets;
 mod storage_usage;
+mod wipe;
 mod witness;
 
 use std::net::TcpListener;
@@ -449,6 +451,7 @@ impl NodeService {
             Opcode::FormerPeer => reply.send(client.report_former_peer()),
             Opcode::PublishStats => control.stats.serve_publish(&body, reply),
             Opcode::GetStats => control.stats.serve_history(&body, reply),
+            Opcode::Wiped => control.wipes.serve(reply),
             Opcode::Storage => router.serve_storage(reply),
             Opcode::AwaitsHolder => router.serve_awaits_holder(shard, &body, reply),
             Opcode::Usage => router.serve_usage(&body, reply),

@@ -438,6 +438,13 @@ impl Router {
         }
     }
 
+    /// An index that covers every command of a shard that was answered before this call.
+    pub(crate) async fn read_index(&self, id: ShardId, deadline: Instant) -> Option<u64> {
+        // Any linearizable read has that position.
+        let lookup = self.try_read(id, &RecordName::from_bytes(Vec::new()), deadline).await;
+        lookup.ok().map(|lookup| lookup.basis.index)
+    }
+
     async fn try_read(&self, id: ShardId, name: &RecordName, deadline: Instant) -> ReadResult {
         #[cfg(feature = "testing")]
         if let Some(stale) = injected_bugs::stale(self.shard(id), name).await {

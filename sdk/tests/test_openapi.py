@@ -145,6 +145,10 @@ def records(api):
     name = dict(tenant="dev", credential="dev", operation="short", key="e")
     api.post("admin/records/import", **name, payload=1, response=response)
     api.post("admin/records/erase", tenant="dev", reason="requested", dry_run=True)
+    step = {"next": None}
+    while "erasure" not in step:
+        step = api.post("admin/records/erase", tenant="gone", reason="asked", after=step["next"])
+    api.get("admin/records/erasure", id=step["erasure"])
 
 
 def console(api):

@@ -45,6 +45,7 @@ mod cluster;
 mod credential;
 mod digest;
 mod erase;
+mod erasure;
 mod forget;
 mod healing;
 mod holder;
@@ -87,6 +88,7 @@ pub(super) use cluster::{status, transfer};
 pub(super) use credential::name_credential;
 pub(super) use digest::digest;
 pub(super) use erase::erase;
+pub(super) use erasure::erasure;
 pub(super) use forget::forget;
 pub(super) use healing::{drain, set_dead_after, undrain};
 pub(super) use import::import;
@@ -137,6 +139,7 @@ pub(crate) mod responses {
         ClusterView, FeatureVersionView, NodeView, ShardView, TransferResponse,
     };
     pub(crate) use super::erase::EraseStep;
+    pub(crate) use super::erasure::ErasureView;
     pub(crate) use super::forget::ForgetResponse;
     pub(crate) use super::healing::HealingView;
     pub(crate) use super::lookup::LookupVerdict;

@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod authentication;
 pub(crate) mod encryption;
+pub(crate) mod erasure;
 pub(crate) mod lookup_secrets;
 pub(crate) mod passthrough_auth;
 pub(crate) mod rotation;

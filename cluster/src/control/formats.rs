@@ -6,6 +6,7 @@ use super::backup_pages::{Page, PageRequest, PageResult};
 use super::census::{CensusResult, ForwardCensus};
 use super::metadata::{ChangeResult, OperationsResult};
 use super::queries::{Answer, Query};
+use super::wipes::{Receipt, Wipe};
 use crate::codec;
 use crate::meta::{AnnexChange, Change, LayoutProposal, NamingsChange};
 use crate::raft::recent::RecentQuery;
@@ -34,6 +35,8 @@ pub(crate) fn formats() -> Vec<Format> {
             "query of feature version 8",
         ),
         Format::of::<Response<Answer<crate::SearchPage>>, { codec::ANSWER }>("query answer"),
+        Format::of::<Receipt, { codec::WIPE_RECEIPT }>("receipt of a wipe"),
+        Format::of::<Wipe, { codec::WIPED }>("last wipe"),
     ]
 }
 

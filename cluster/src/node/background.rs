@@ -9,10 +9,11 @@ use futures_util::{FutureExt, StreamExt};
 use rand::RngExt;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use super::reclaim::Reclaimer;
 use super::{
     Inner, Node, balance, checkpoints, feature_activation, formation, joining, known_peers,
     liveness, log_memory, membership, relocation, rename_recovery, saved_time, shard_sets,
-    storage_usage, witness,
+    storage_usage, wipe, witness,
 };
 use crate::client::gauges;
 use crate::clock;
@@ -81,6 +82,7 @@ pub(super) fn start(inner: Inner) -> Node {
         Box::pin(liveness::run(inner())),
         Box::pin(known_peers::run(inner())),
         Box::pin(storage_usage::run(inner())),
+        Box::pin(wipe::run(inner())),
     ];
     let mut running = node.inner.tasks.lock().expect("no holder panics");
     for task in tasks {
@@ -163,6 +165,7 @@ async fn count_elsewhere(inner: Arc<Inner>) {
 
 async fn rounds(inner: Arc<Inner>) {
     let mut dialed_at = clock::now();
+    let mut reclaimer = Reclaimer::default();
     let mut round = interval(ROUND);
     round.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -183,6 +186,7 @@ async fn rounds(inner: Arc<Inner>) {
             replica.inbound().discard_abandoned_snapshot();
             replica.compact_log(budget).await;
         }
+        reclaimer.step(&inner).await;
         if !inner.client.health().undialable().contains(&inner.config.id) {
             dialed_at = clock::now();
         }
@@ -247,6 +251,7 @@ fn check_disk(inner: &Inner) -> u64 {
     match free {
         Ok(free) => {
             metrics::gauge!(metric_names::DISK_FREE, &labels).set(free as f64);
+            let free = inner.disk.with_borrowed(free, &store);
             inner.disk.observe(free, reserve, inner.wal.space() == Space::Ok);
             free.saturating_sub(reserve)
         }

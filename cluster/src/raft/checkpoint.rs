@@ -22,6 +22,11 @@ use crate::types::ShardId;
 /// Up to this size of the log, a purge waits for a follower that is still receiving the entries.
 const STREAMING_LOG_BYTES: u64 = 32 << 20;
 
+/// The snapshot of a shard below this size is cheap, so an early purge gives a silent follower only
+/// this long.
+const SMALL_SHARD_BYTES: u64 = 64 << 20;
+const SMALL_SHARD_SILENCE: Duration = Duration::from_secs(2);
+
 /// When a checkpoint is made, and how much log every replica keeps behind it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Checkpoints {
@@ -109,6 +114,11 @@ impl Replica {
         self.log.bytes()
     }
 
+    /// See [`ShardRecords::generation`].
+    pub(crate) fn generation(&self) -> u32 {
+        self.records.generation()
+    }
+
     /// Starts a checkpoint, unless one is running.
     pub(crate) async fn start_checkpoint(&self) {
         // A trigger fails only if Raft has stopped, which the node notices by itself.
@@ -133,6 +143,49 @@ impl Replica {
                 self.catch_up.cut_off_before(purge);
             }
         }
+    }
+
+    /// Takes a step towards purging the log through the applied entry `last`, whatever its size.
+    /// Returns whether that is done. It waits for followers that need the entries and respond.
+    pub(crate) async fn purge_through(&self, last: u64) -> bool {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let purged = self.log.purged().map_or(0, |(index, _)| index);
+        let archive = &self.catch_up.archive;
+        // The archive is deleted only as a whole.
+        let is_archived = archive.first_index().is_some_and(|first| first <= last);
+        let last = archive.last_index().filter(|_| is_archived).map_or(last, |end| end.max(last));
+        if purged.min(metrics.purged.map_or(0, |log_id| log_id.index)) >= last {
+            // A copy that overlapped the purge may have brought the archive back.
+            if is_archived && let Some(file) = archive.purge(last) {
+                drop(task::blocking(move || drop(file)).await);
+            }
+            return true;
+        }
+
+        let checkpoint = metrics.snapshot.map_or(0, |log_id| log_id.index);
+        if checkpoint.min(self.position.durable()) < last {
+            self.start_checkpoint().await;
+        } else if !self.is_awaited(&metrics, last) {
+            let _ = self.raft.trigger().purge_log(last).await;
+        }
+        false
+    }
+
+    /// Whether a follower that has responded recently lacks the entry at `index`.
+    fn is_awaited(&self, metrics: &RaftMetrics<TypeConfig>, index: u64) -> bool {
+        let is_small = self.records.live_bytes() < SMALL_SHARD_BYTES;
+        let silence_max = if is_small { SMALL_SHARD_SILENCE } else { self.checkpoints.archive_for };
+        metrics.replication.iter().flatten().any(|(follower, matched)| {
+            matched.is_none_or(|log_id| log_id.index < index)
+                && self.silence_of(metrics, *follower) < silence_max
+        })
+    }
+
+    /// How long `follower` has not responded to this leader.
+    fn silence_of(&self, metrics: &RaftMetrics<TypeConfig>, follower: u64) -> Duration {
+        let led_for = self.catch_up.led_for(metrics.current_term);
+        let responded = metrics.heartbeat.as_ref().and_then(|all| *all.get(&follower)?);
+        responded.map_or(led_for, |at| at.elapsed())
     }
 
     /// How much of the log can go; `None` before the first checkpoint.
@@ -183,11 +236,9 @@ impl Replica {
         follower: u64,
         budget: FollowerLog,
     ) -> bool {
-        let led_for = self.catch_up.led_for(metrics.current_term);
-        let responded = metrics.heartbeat.as_ref().and_then(|all| *all.get(&follower)?);
         let in_memory = self.log.bytes();
         let in_transit = for_followers(TRANSFER_LOG_BYTES) + for_followers(STREAMING_LOG_BYTES);
-        responded.map_or(led_for, |at| at.elapsed()) < self.checkpoints.archive_for
+        self.silence_of(metrics, follower) < self.checkpoints.archive_for
             && in_memory <= budget.memory_bytes + in_transit
             && self.catch_up.archive.has_room(in_memory, budget.disk_bytes)
     }

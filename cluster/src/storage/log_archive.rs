@@ -65,6 +65,10 @@ impl LogArchive {
         self.lock().stored.as_ref().map(|stored| stored.end() - 1)
     }
 
+    pub(crate) fn first_index(&self) -> Option<u64> {
+        self.lock().stored.as_ref().map(|stored| stored.first)
+    }
+
     pub(crate) fn has(&self, index: u64) -> bool {
         self.lock().stored.as_ref().is_some_and(|it| (it.first..it.end()).contains(&index))
     }

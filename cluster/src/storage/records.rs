@@ -232,6 +232,13 @@ impl Records {
         self.store.sums.all().into_iter()
     }
 
+    /// Sets whether the disk is so short of space that even a little garbage is compacted.
+    pub(crate) fn set_short(&self, is_short: bool) {
+        if let Some(engine) = self.store.disk() {
+            engine.set_short(is_short);
+        }
+    }
+
     /// Disk use and compaction backlog. Does not block.
     pub(crate) fn stats(&self) -> StoreStats {
         self.store.stats()

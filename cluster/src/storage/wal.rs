@@ -17,6 +17,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use thiserror::Error;
+use tokio::sync::oneshot;
 
 use self::directory::Files;
 use self::failure::{Alarm, Failure};
@@ -215,6 +216,32 @@ impl Wal {
     /// state clears automatically when space is freed.
     pub(crate) fn space(&self) -> Space {
         self.pool.space()
+    }
+
+    /// Sets whether the WAL keeps as few files as it can, at the cost of more writes. Call it
+    /// regularly, because nothing else wakes the writer of an idle node.
+    pub(crate) fn set_tight(&self, is_tight: bool) {
+        self.pool.set_tight(is_tight);
+        if is_tight {
+            self.queue.hurry();
+        }
+    }
+
+    /// Starts to replace every file, so that none keeps an entry that was purged before this call.
+    /// Poll [`Wal::continue_wipe`] afterwards.
+    pub(crate) async fn begin_wipe(&self) {
+        // Queued frames may have such entries, and must not reach the new files.
+        let (sender, synced) = oneshot::channel();
+        drop(self.queue.push(|_| (), Some(Box::new(move |result| drop(sender.send(result))))));
+        // After a failure the writer retires nothing, so the wipe never ends.
+        drop(synced.await);
+        self.pool.condemn();
+    }
+
+    /// Wakes the writer for its next step, and returns whether the old files are gone.
+    pub(crate) fn continue_wipe(&self) -> bool {
+        self.queue.hurry();
+        self.pool.is_wiped()
     }
 
     /// How long the current write and sync have taken; zero if there is none.

@@ -131,6 +131,8 @@ opcodes! {
     Services = 112,
     /// Returns how full a node's storage is.
     Storage = 115,
+    /// Returns the last erasure whose bytes have left a node's files.
+    Wiped = 117,
     /// Returns the active feature version and the versions that a node and its gateways support.
     Features = 120,
     /// Returns one chunk of a large policy.
@@ -195,6 +197,7 @@ impl Opcode {
                 | Self::Traffic
                 | Self::Services
                 | Self::Storage
+                | Self::Wiped
                 | Self::AwaitsHolder
                 | Self::PublishStats
                 | Self::GetStats

@@ -8,6 +8,7 @@ use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cluster::ScanCursor;
+use cluster::internal::request_wipe;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::RecordName;
 use protocol::internal::record::{self, Revision};
@@ -47,6 +48,9 @@ pub(crate) struct EraseStep {
     pub(crate) unfinished: usize,
     /// `null` after the last step.
     pub(crate) next: Option<String>,
+    /// The `id` for `GET /v1/admin/records/erasure`. The last step has it, except in a dry run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) erasure: Option<u64>,
 }
 
 /// Runs one bounded step of erasing a tenant's stored responses.
@@ -88,7 +92,13 @@ pub(in crate::api) async fn erase(
         // The others have expired or been forgotten since the scan.
         erased = outputs.iter().filter(|it| matches!(it.outcome, Outcome::Revised { .. })).count();
     }
-    Ok(rendered(&EraseStep { erased, unfinished, next: page.next.as_ref().map(encode) }))
+
+    // Even if nothing was found, the files may have the tenant's expired or forgotten records.
+    let erasure = match api.backend.client().filter(|_| !dry_run && page.next.is_none()) {
+        Some(client) => Some(request_wipe(client, Instant::now() + SUBMIT_TIMEOUT).await?),
+        None => None,
+    };
+    Ok(rendered(&EraseStep { erased, unfinished, next: page.next.as_ref().map(encode), erasure }))
 }
 
 /// The commands for records that still have content, the number of unfinished records, and how many

@@ -10,6 +10,7 @@
     super::credential::name_credential,
     super::digest::digest,
     super::erase::erase,
+    super::erasure::erasure,
     super::healing::drain,
     super::healing::set_dead_after,
     super::healing::undrain,

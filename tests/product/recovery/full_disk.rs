@@ -10,7 +10,7 @@ use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{self, HttpResponse, Order, claims};
 use crate::support::policy::{admin, policy};
 use crate::support::upstream::Upstream;
-use crate::support::{fresh_key, run, until};
+use crate::support::{fresh_key, random_text, run, until};
 
 /// Below any node's free-space reserve.
 const NEARLY_NOTHING: u64 = 1 << 20;
@@ -210,5 +210,27 @@ fn added_nodes_take_the_replicas_of_three_full_disks() {
         }
         cluster.cli(&format!("cluster remove-node --id 3 {options}")).await.unwrap();
         assert!(old.deliver(cluster.gateway(4)).await.is_replay());
+    });
+}
+
+#[test]
+fn a_full_node_gives_back_its_log_without_new_writes() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let rules = policy(&["a"], &format!("{LONG_LEASES}max_snapshot = \"1MiB\"\n"));
+        let cluster = Setup::single(rules, upstream.address).with_16_shards().start().await;
+        let files = || std::fs::read_dir(cluster.folder.path().join("data/1/wal")).unwrap().count();
+        let result = json!(random_text(900_000));
+        cluster.pretend_free_bytes(0, PLENTY);
+        // Most shards stay below the size at which they make a checkpoint.
+        while files() < 3 {
+            let key = fresh_key();
+            let mut body = complete(&key, &call(cluster.api(0), "/v1/claims", claim(&key)).await);
+            body["json"] = result.clone();
+            assert_eq!(call(cluster.api(0), "/v1/claims/complete", body).await.status, 200);
+        }
+
+        free_bytes(&cluster, NEARLY_NOTHING, "disk is nearly full").await;
+        until("only the active segment and the next remain", async || files() == 2).await;
     });
 }

@@ -233,6 +233,23 @@ impl ShardRecords {
         if self.shard.store.disk().is_some() { in_background(|| tree.sync()) } else { tree.sync() }
     }
 
+    /// Changes whenever a snapshot replaces the records, or their replica is dropped.
+    pub(crate) fn generation(&self) -> u32 {
+        self.shard.generation()
+    }
+
+    /// Starts to remove from the files what the committed batches have replaced or deleted. Blocks.
+    pub(crate) fn begin_wipe(&self) -> Result<(), RecordsError> {
+        self.shard.flush()?;
+        self.shard.current().begin_wipe();
+        Ok(())
+    }
+
+    /// Whether the last wipe of this generation has finished, and no other is on disk. Blocks.
+    pub(crate) fn is_wiped(&self) -> bool {
+        self.shard.current().is_wiped()
+    }
+
     /// Takes a point-in-time view, which pins the files it reads until it is dropped. Blocks.
     pub(crate) fn view(&self) -> Result<RecordsView, RecordsError> {
         self.view_after(None)

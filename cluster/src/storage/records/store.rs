@@ -3,6 +3,8 @@
 mod compactor;
 mod directory;
 mod engine;
+mod evacuation;
+mod full_compaction;
 #[cfg(feature = "testing")]
 mod memory;
 mod resident;
@@ -81,6 +83,14 @@ pub(super) trait KeyValueTree: Send + Sync {
 
     /// Reports the approximate size of the live data, from which the tree estimates its garbage.
     fn set_live_bytes(&self, bytes: u64);
+
+    /// Starts to remove from the files every value that has been replaced or deleted by now.
+    fn begin_wipe(&self) {}
+
+    /// Whether that has finished, and the shard has no files besides this tree's.
+    fn is_wiped(&self) -> bool {
+        true
+    }
 
     /// Deletes the tree. The caller must hold the only handle.
     fn delete(&self) -> Result<(), RecordsError>;

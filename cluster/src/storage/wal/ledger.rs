@@ -55,6 +55,11 @@ impl Ledger {
         self.segments.len()
     }
 
+    /// The sequence of the oldest retained segment.
+    pub(super) fn oldest(&self) -> u64 {
+        self.segments.front().map_or(0, |held| held.sequence)
+    }
+
     /// The shards that have state.
     pub(super) fn shards(&self) -> impl Iterator<Item = (ShardId, &Written)> {
         self.shards.iter().map(|(shard, written)| (*shard, written))

@@ -100,14 +100,27 @@ impl Preparer {
         Ok((file, capacity))
     }
 
+    pub(super) fn delete_spares(&mut self) -> Result<(), Failure> {
+        // The directory may also have a file that a failed `prepare` could not remove.
+        let names = self.disk.list(&self.dir);
+        let names = names.map_err(|error| Failure::new("list", &self.dir, &error))?;
+        self.spares.clear();
+        for number in names.iter().filter_map(|name| segment::spare_of(name)) {
+            let path = segment::spare_path(&self.dir, number);
+            self.disk.remove(&path).map_err(|error| Failure::new("remove", &path, &error))?;
+        }
+        let synced = self.disk.sync_dir(&self.dir);
+        synced.map_err(|error| Failure::new("sync directory", &self.dir, &error))
+    }
+
     /// Turns a retired segment into a spare file, or deletes it.
-    pub(super) fn recycle(&mut self, sequence: u64) -> Result<(), Failure> {
+    pub(super) fn recycle(&mut self, sequence: u64, may_reuse: bool) -> Result<(), Failure> {
         let path = segment::path(&self.dir, sequence);
         let failed = |action, error| Failure::new(action, &path, &error);
         let file = self.disk.open(&path).map_err(|error| failed("open", error))?;
         let bytes = file.bytes().map_err(|error| failed("get length", error))?;
         // Do not keep oversized segments.
-        if self.spares.len() < SPARES_MAX && bytes <= self.segment_bytes {
+        if may_reuse && self.spares.len() < SPARES_MAX && bytes <= self.segment_bytes {
             let spare = segment::spare_path(&self.dir, self.next_spare);
             self.disk.rename(&path, &spare).map_err(|error| failed("rename", error))?;
             self.spares.push(self.next_spare);

@@ -41,8 +41,33 @@ struct State {
     retired: VecDeque<u64>,
     /// Set if the last attempt failed because the disk was full.
     full: Option<Failure>,
+    /// Whether disk space matters more than the reuse of files.
+    is_tight: bool,
+    /// The segments through this one are to be deleted, and their files never reused.
+    condemned: u64,
+    /// The last segment that was recycled or deleted.
+    removed: u64,
+    spares: Spares,
     closing: bool,
     stopped: bool,
+}
+
+/// What is known about the preparer's spare files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Spares {
+    None,
+    Possible,
+    /// They must be deleted before the next segment is prepared.
+    Condemned,
+}
+
+/// What the writer should do besides writing.
+pub(super) struct Upkeep {
+    pub(super) is_tight: bool,
+    /// The writer leaves the segments through this one, and moves their live entries.
+    pub(super) condemned: u64,
+    /// Whether it can roll over without waiting.
+    pub(super) has_next: bool,
 }
 
 /// The file system failed; the alarm is raised.
@@ -52,7 +77,8 @@ struct Broken;
 enum Task {
     Prepare { sequence: u64, bytes: u64 },
     Enlarge { segment: Segment, bytes: u64 },
-    Recycle { sequence: u64 },
+    Recycle { sequence: u64, may_reuse: bool },
+    DeleteSpares,
     Stop,
 }
 
@@ -65,6 +91,10 @@ impl SegmentPool {
             wanted: 0,
             retired: VecDeque::new(),
             full: None,
+            is_tight: false,
+            condemned: 0,
+            removed: 0,
+            spares: Spares::Possible,
             closing: false,
             stopped: false,
         };
@@ -79,6 +109,34 @@ impl SegmentPool {
 
     pub(super) fn space(&self) -> Space {
         if self.lock().full.is_some() { Space::Low } else { Space::Ok }
+    }
+
+    pub(super) fn upkeep(&self) -> Upkeep {
+        let state = self.lock();
+        let has_next = state.ready.is_some();
+        Upkeep { is_tight: state.is_tight, condemned: state.condemned, has_next }
+    }
+
+    pub(super) fn set_tight(&self, is_tight: bool) {
+        // A notification restarts the wait for the next attempt on a full disk.
+        if std::mem::replace(&mut self.lock().is_tight, is_tight) != is_tight {
+            self.changed.notify_all();
+        }
+    }
+
+    /// Marks every file for deletion. That includes the next segment, even while it is being
+    /// prepared, because a reused file keeps its old contents.
+    pub(super) fn condemn(&self) {
+        let mut state = self.lock();
+        state.condemned = state.ready.as_ref().map_or(state.next, |ready| ready.sequence);
+        state.spares = Spares::Condemned;
+        self.changed.notify_all();
+    }
+
+    /// Whether the condemned files are gone. The spares go first.
+    pub(super) fn is_wiped(&self) -> bool {
+        let state = self.lock();
+        state.removed >= state.condemned
     }
 
     /// Takes the next segment, with a capacity of at least `bytes`. On a full disk, blocks until
@@ -169,7 +227,7 @@ impl SegmentPool {
         let mut retry = true;
         loop {
             let task = self.next_task(retry);
-            retry = matches!(task, Task::Recycle { .. });
+            retry = matches!(task, Task::Recycle { .. } | Task::DeleteSpares);
             if matches!(task, Task::Stop) || self.carry_out(&mut preparer, task) == Err(Broken) {
                 return;
             }
@@ -187,7 +245,11 @@ impl SegmentPool {
                 self.put_back(segment, enlarged.is_ok());
                 enlarged
             }
-            Task::Recycle { sequence } => preparer.recycle(sequence).map_err(PrepareError::Broken),
+            Task::Recycle { sequence, may_reuse } => {
+                let recycled = preparer.recycle(sequence, may_reuse);
+                recycled.map(|()| self.lock().removed = sequence).map_err(PrepareError::Broken)
+            }
+            Task::DeleteSpares => preparer.delete_spares().map_err(PrepareError::Broken),
             Task::Stop => Ok(()),
         };
         match done {
@@ -224,8 +286,16 @@ impl SegmentPool {
         if state.stopped {
             return Some(Task::Stop);
         }
+        // On a full disk, a spare may be the only way to get the next segment.
+        let are_spares_waste =
+            state.spares == Spares::Possible && state.is_tight && state.ready.is_some();
+        if are_spares_waste || state.spares == Spares::Condemned {
+            state.spares = Spares::None;
+            return Some(Task::DeleteSpares);
+        }
         if let Some(sequence) = state.retired.pop_front() {
-            return Some(Task::Recycle { sequence });
+            state.spares = Spares::Possible;
+            return Some(Task::Recycle { sequence, may_reuse: sequence > state.condemned });
         }
         if state.full.is_some() && !retry {
             return None;

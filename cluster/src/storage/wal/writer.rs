@@ -9,7 +9,7 @@ use super::failure::{Alarm, Failure};
 use super::ledger::Ledger;
 use super::queue::{Batch, Queue};
 use super::segment::{HEADER_BYTES, Header, Segment};
-use super::segment_pool::SegmentPool;
+use super::segment_pool::{SegmentPool, Upkeep};
 use super::shard_log::Shards;
 use crate::runtime::metric_names::WAL_FSYNC;
 use crate::types::ShardId;
@@ -58,10 +58,26 @@ impl Writer {
         for synced in batch.synced.drain(..) {
             synced(committed.as_ref().copied().map_err(Failure::to_io));
         }
-        if committed.is_ok() {
+
+        let upkeep = self.pool.upkeep();
+        if committed.and_then(|()| self.leave_condemned(&upkeep)).is_ok() {
             self.release();
-            self.rewrite();
+            if self.should_rewrite(&upkeep) {
+                self.rewrite();
+            }
         }
+    }
+
+    /// Rolls over early if the active segment is to be deleted.
+    fn leave_condemned(&mut self, upkeep: &Upkeep) -> Result<(), Failure> {
+        // A segment must begin with a group, and only the shards' state can make one here.
+        let can_roll = upkeep.has_next && self.ledger.shards().next().is_some();
+        if self.active.sequence > upkeep.condemned || !can_roll {
+            return Ok(());
+        }
+        let mut frames = Vec::new();
+        let written = self.roll(&mut frames).and_then(|()| self.write(&mut frames));
+        written.inspect_err(|failure| self.alarm.raise(failure.clone()))
     }
 
     /// Writes the clean-shutdown marker.
@@ -127,15 +143,24 @@ impl Writer {
         }
     }
 
-    /// Rewrites the oldest segment's live entries when there are too many segments and less than
-    /// half of their space is live. This stops an idle shard from pinning the whole WAL. A full
-    /// pass frees at least as much as it writes, so rewriting terminates.
-    fn rewrite(&self) {
-        let held = self.ledger.held();
-        if held <= self.segments_held || self.shards.bytes() * 2 > held as u64 * self.segment_bytes
-        {
-            return;
+    /// Whether the oldest segment is condemned, or there are too many segments and less than half
+    /// of their space is live. This stops an idle shard from pinning the whole WAL. A full pass
+    /// frees at least as much as it writes, so rewriting terminates.
+    fn should_rewrite(&self, upkeep: &Upkeep) -> bool {
+        if (self.ledger.oldest()..self.active.sequence).contains(&upkeep.condemned) {
+            return true;
         }
+        let segments = match self.ledger.held() {
+            held if held > self.segments_held => held,
+            // The active segment may be empty, which matters when there are so few.
+            held if held > 1 && upkeep.is_tight => held - 1,
+            _ => return false,
+        };
+        self.shards.bytes() * 2 <= segments as u64 * self.segment_bytes
+    }
+
+    /// Queues some of the oldest segment's live entries for the active one.
+    fn rewrite(&self) {
         let mut budget = REWRITE_BYTES;
         for (shard, range) in self.ledger.pinning() {
             self.shards.get(shard).rewrite(range, &mut budget);

@@ -78,6 +78,11 @@ async fn no_route_gives_a_limited_admin_access_to_another_tenant() {
             assert!(status == 200 && !body.to_string().contains("\"B\""), "{route}: {body}");
             continue;
         }
+        if route == "GET /v1/admin/records/erasure" {
+            // It names only nodes, and this backend has made no erasure.
+            assert_eq!(send(("id=1".to_owned(), Value::Null)).await.0, 400);
+            continue;
+        }
         // The credential route needs a valid body. All others refuse before they read it.
         let unlisted = vec![(String::new(), json!({ "headers": {} }))];
         for call in calls(&route, other).unwrap_or(unlisted) {

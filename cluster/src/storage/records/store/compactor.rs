@@ -5,7 +5,7 @@
 //!
 //! One thread runs short leveled compactions, which keep lookups cheap. The other runs full
 //! compactions, which free space. They never work on the same tree at once. Only leveled ones give
-//! way to requests: a slower full compaction would let level 0 fill, and then stop all writes.
+//! way to requests: level 0 grows for as long as a full compaction runs.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,8 +18,8 @@ use lsm_tree::{AbstractTree, AnyTree};
 
 use super::engine::DiskEngine;
 use super::tree::{DiskTree, NO_HISTORY, TreeState, sync_blob_names};
-use super::tuning::{L0_RUNS_URGENT, Thresholds};
-use super::{KeyValueTree, Tuning, scrubber};
+use super::tuning::{L0_RUNS_URGENT, SHORT_GARBAGE_PARTS, SHORT_GARBAGE_PERCENT, Thresholds};
+use super::{KeyValueTree, Tuning, full_compaction, scrubber};
 use crate::runtime::priority::in_background;
 use crate::storage::records::RecordsError;
 
@@ -80,7 +80,7 @@ fn run(engine: &DiskEngine, kind: Kind) {
         let compact = |lsm| match kind {
             Kind::Leveled if is_urgent => compact_leveled(&tree, lsm, &engine.tuning),
             Kind::Leveled => in_background(|| compact_leveled(&tree, lsm, &engine.tuning)),
-            Kind::Full => compact_full(&tree, lsm, &engine.tuning),
+            Kind::Full => full_compaction::run(engine, &tree, lsm),
         };
         let result = engine.detect_damage(tree.id(), || tree.lsm.get().map_or(Ok(()), compact));
         if let Err(error) = result {
@@ -98,7 +98,7 @@ fn pick(engine: &DiskEngine, kind: Kind) -> Option<Arc<DiskTree>> {
     }
     let candidates = engine.trees().into_iter().filter_map(|tree| {
         let state = *tree.state();
-        let priority = priority(&state, kind, &engine.tuning)?;
+        let priority = priority(&state, kind, engine)?;
         (!state.busy && engine.has_space(output_bytes(&state, kind))).then_some((priority, tree))
     });
     let (_, tree) = candidates.max_by_key(|(priority, _)| *priority)?;
@@ -107,17 +107,27 @@ fn pick(engine: &DiskEngine, kind: Kind) -> Option<Arc<DiskTree>> {
 }
 
 /// How urgent a compaction is; `None` if it is not needed.
-fn priority(state: &TreeState, kind: Kind, tuning: &Tuning) -> Option<u64> {
+fn priority(state: &TreeState, kind: Kind, engine: &DiskEngine) -> Option<u64> {
     match kind {
         Kind::Leveled if state.stuck => None,
-        Kind::Leveled => (state.more_work || state.level0_runs >= state.thresholds.level0_runs)
-            .then_some(state.level0_runs as u64),
+        Kind::Leveled => {
+            // A wipe needs a moment in which the tree is not busy.
+            let goes_on = state.more_work && !state.wants_wipe();
+            (goes_on || state.level0_runs >= state.thresholds.level0_runs)
+                .then_some(state.level0_runs as u64)
+        }
         Kind::Full if state.stuck => Some(u64::MAX),
+        Kind::Full if state.wants_wipe() => Some(u64::MAX - 1),
         Kind::Full => {
             let live = state.live_bytes?;
-            let garbage = state.disk_bytes.saturating_sub(live + state.overhead_bytes);
-            let tolerated = live / 100 * state.thresholds.garbage_percent;
-            (garbage > tuning.garbage_bytes_min.max(tolerated)).then_some(garbage)
+            let garbage = state.disk_bytes.saturating_sub(live + state.overhead_at(live));
+            let usual_min = engine.tuning.garbage_bytes_min;
+            let tolerated = if engine.is_short() {
+                (live / 100 * SHORT_GARBAGE_PERCENT).max(usual_min / SHORT_GARBAGE_PARTS)
+            } else {
+                (live / 100 * state.thresholds.garbage_percent).max(usual_min)
+            };
+            (garbage > tolerated).then_some(garbage)
         }
     }
 }
@@ -139,33 +149,12 @@ fn compact_leveled(tree: &DiskTree, lsm: &AnyTree, tuning: &Tuning) -> Result<()
     tree.refresh(lsm, &lsm.get_flush_lock());
     let mut state = tree.state();
     state.more_work = progressed;
+    if !progressed && state.level0_runs < L0_RUNS_URGENT {
+        state.extra_runs = 0;
+    }
     // The strategy considers only its highest-scoring level and may find nothing to merge there.
     // A full compaction always empties level 0.
     state.stuck = !progressed && level0_runs >= state.thresholds.level0_runs;
     state.thresholds.level0_runs = Thresholds::default().level0_runs;
-    Ok(())
-}
-
-fn compact_full(tree: &DiskTree, lsm: &AnyTree, tuning: &Tuning) -> Result<(), RecordsError> {
-    let before = *tree.state();
-    // The deletions that made the garbage may still be in the memtable.
-    tree.flush(lsm)?;
-    lsm.major_compact(tuning.table_bytes, NO_HISTORY)?;
-    // The first pass only finds out which blobs are garbage; the second frees them.
-    if lsm.stale_blob_bytes() > 0 {
-        // This releases the input of the first pass.
-        tree.refresh(lsm, &lsm.get_flush_lock());
-        lsm.major_compact(tuning.table_bytes, NO_HISTORY)?;
-    }
-    sync_blob_names(lsm)?;
-    tree.refresh(lsm, &lsm.get_flush_lock());
-    let mut state = tree.state();
-    // Records deleted during the compaction are garbage for the next one, not overhead.
-    let live = before.live_bytes.max(state.live_bytes);
-    state.overhead_bytes = live.map_or(0, |live| state.disk_bytes.saturating_sub(live));
-    (state.stuck, state.more_work, state.thresholds) = (false, false, Thresholds::default());
-    let (shard, from, to) = (tree.id().shard.0, before.disk_bytes, state.disk_bytes);
-    drop(state);
-    tracing::debug!(shard, from, to, stuck = before.stuck, "full compaction finished");
     Ok(())
 }

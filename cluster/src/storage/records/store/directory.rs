@@ -113,6 +113,18 @@ impl Directory {
         Ok(trees)
     }
 
+    /// Whether the shard of `id` has files of another generation, even half deleted ones.
+    pub(super) fn has_other_generations(&self, id: TreeId) -> io::Result<bool> {
+        for entry in fs::read_dir(self.path.join(TREES))? {
+            let path = entry?.path();
+            let found = path.file_stem().and_then(|name| parse_tree_id(name.to_str()?));
+            if found.is_some_and(|found| found.shard == id.shard && found != id) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Atomically creates a tree's directory with the files that `initialize` writes.
     pub(super) fn create_tree(
         &self,

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use lsm_tree::{AnyTree, Cache, Config, DescriptorTable, SequenceNumberCounter};
 
+use super::evacuation::Evacuator;
 use super::tree::DiskTree;
 use super::tuning::{self, OPEN_FILES};
 use super::verify::{mark_suspect, verify_trees};
@@ -54,6 +55,8 @@ pub(in crate::storage::records) struct DiskEngine {
     events: Mutex<u64>,
     notified: Condvar,
     closed: AtomicBool,
+    /// Whether free space is worth more compaction than usual.
+    short: AtomicBool,
     failure: OnceLock<String>,
     /// The shards that were found damaged at startup, and why, until their owner takes them.
     damage: Mutex<BTreeMap<ShardId, StartError>>,
@@ -77,6 +80,7 @@ impl DiskEngine {
             events: Mutex::default(),
             notified: Condvar::new(),
             closed: AtomicBool::new(false),
+            short: AtomicBool::new(false),
             failure: OnceLock::new(),
             damage: Mutex::default(),
             skipped: Mutex::default(),
@@ -187,8 +191,10 @@ impl DiskEngine {
         &self,
         path: &Path,
         versions: SequenceNumberCounter,
+        evacuator: Arc<Evacuator>,
     ) -> Result<AnyTree, RecordsError> {
         let config = Config::new(path, versions, SequenceNumberCounter::default())
+            .with_compaction_filter_factory(Some(evacuator))
             .use_cache(self.cache.clone())
             .use_descriptor_table(Some(self.open_files.clone()));
         Ok(tuning::configure(config).open()?)
@@ -217,6 +223,14 @@ impl DiskEngine {
         let oldest_read = self.reads.lock().expect("no holder panics").iter().min().copied();
         stats.read_stalled_for = oldest_read.map(|start| start.elapsed()).unwrap_or_default();
         stats
+    }
+
+    pub(in crate::storage::records) fn set_short(&self, is_short: bool) {
+        self.short.store(is_short, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_short(&self) -> bool {
+        self.short.load(Ordering::Relaxed)
     }
 
     /// Whether a write of `bytes` fits on the disk. If that is unknown, the write itself will tell.

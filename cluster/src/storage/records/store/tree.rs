@@ -3,7 +3,9 @@
 //! The engine retains no history. An iterator keeps the files and memtables that it
 //! started with, and nothing else, so a slow backup does not pin what is written while it runs.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
@@ -12,8 +14,9 @@ use lsm_tree::file::{BLOBS_FOLDER, CURRENT_VERSION_FILE};
 use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo, SequenceNumberCounter};
 
 use super::engine::DiskEngine;
+use super::evacuation::Evacuator;
 use super::resident::Resident;
-use super::tuning::{L0_RUNS_MAX, Thresholds};
+use super::tuning::{L0_EXTRA_RUNS_MAX, L0_RUNS_MAX, Thresholds};
 use super::{Batch, Items, KeyValueTree, Probe, Slice, TreeId, directory};
 use crate::storage::records::RecordsError;
 
@@ -40,6 +43,17 @@ pub(in crate::storage::records) struct DiskTree {
     syncing: Mutex<()>,
     state: Mutex<TreeState>,
     resident: Resident,
+    pub(super) evacuator: Arc<Evacuator>,
+    wiped: Mutex<Wiped>,
+}
+
+/// The result of the last compaction that served a wipe.
+#[derive(Default)]
+pub(super) struct Wiped {
+    /// [`TreeState::wipes_requested`] when it began.
+    pub(super) request: u64,
+    /// The files that may have replaced values. Each exists until its last reader has finished.
+    pub(super) remains: BTreeSet<PathBuf>,
 }
 
 /// The inputs of compaction scheduling, cached because the engine's locks are held across fsyncs.
@@ -55,12 +69,33 @@ pub(in crate::storage::records) struct TreeState {
     pub(super) live_bytes: Option<u64>,
     /// Disk use above `live_bytes` that the last full compaction could not free.
     pub(super) overhead_bytes: u64,
+    /// The live data at that time.
+    pub(super) overhead_of: u64,
+    /// See [`DiskTree::allow_backlog`].
+    pub(super) extra_runs: usize,
+    /// A wipe is due while these differ.
+    pub(super) wipes_requested: u64,
+    pub(super) wipes_done: u64,
     /// The last leveled compaction did some work, so there may be more.
     pub(super) more_work: bool,
     /// Leveled compaction found no way to drain level 0.
     pub(super) stuck: bool,
     /// A compaction is running, or the tree is deleted.
     pub(in crate::storage::records) busy: bool,
+}
+
+impl TreeState {
+    pub(super) fn wants_wipe(&self) -> bool {
+        self.wipes_requested > self.wipes_done
+    }
+
+    /// The overhead of `live` bytes. It leaves with its records, or it would hide their garbage.
+    pub(super) fn overhead_at(&self, live: u64) -> u64 {
+        if live >= self.overhead_of {
+            return self.overhead_bytes;
+        }
+        (self.overhead_bytes as f64 * live as f64 / self.overhead_of as f64) as u64
+    }
 }
 
 impl DiskTree {
@@ -75,6 +110,8 @@ impl DiskTree {
             syncing: Mutex::default(),
             state: Mutex::default(),
             resident: Resident::default(),
+            evacuator: Arc::default(),
+            wiped: Mutex::default(),
         }
     }
 
@@ -87,10 +124,14 @@ impl DiskTree {
                 return Err(RecordsError::Failed(format!("{} is missing", required.display())));
             }
         }
-        let lsm = self.engine.open_lsm(&path, self.versions.clone())?;
+        let lsm = self.engine.open_lsm(&path, self.versions.clone(), self.evacuator.clone())?;
         self.next_seqno.fetch_max(lsm.get_highest_seqno().unwrap_or(0) + 1, Ordering::AcqRel);
         self.resident.add_memtable(lsm.active_memtable());
         self.refresh(&lsm, &lsm.get_flush_lock());
+        if lsm.l0_run_count() >= L0_RUNS_MAX {
+            // The last process may have ended during a full compaction.
+            self.allow_backlog();
+        }
         Ok(self.lsm.get_or_init(|| lsm))
     }
 
@@ -98,13 +139,26 @@ impl DiskTree {
         let engine = &self.engine;
         engine.wait_for(|| engine.has_space(0).then_some(()))?;
         engine.directory.create_tree(self.id, |path| {
-            engine.open_lsm(path, SequenceNumberCounter::default()).map(drop)
+            engine.open_lsm(path, SequenceNumberCounter::default(), Arc::default()).map(drop)
         })?;
         self.open()
     }
 
     pub(in crate::storage::records) fn state(&self) -> MutexGuard<'_, TreeState> {
         self.state.lock().expect("no holder panics")
+    }
+
+    pub(super) fn wiped(&self) -> MutexGuard<'_, Wiped> {
+        self.wiped.lock().expect("no holder panics")
+    }
+
+    /// Raises the limit of level 0 until leveled compaction has caught up. Nothing can drain that
+    /// level during a full compaction, whose duration grows with the tree. A fixed limit would
+    /// therefore stop the flushes of a large tree, and with them the writes of all shards.
+    pub(super) fn allow_backlog(&self) {
+        let mut state = self.state();
+        let runs = state.disk_bytes / self.engine.tuning.memtable_bytes;
+        state.extra_runs = state.extra_runs.max(runs.min(L0_EXTRA_RUNS_MAX) as usize);
     }
 
     /// Updates the cached state after the manifest changed. The engine's flush lock orders updates.
@@ -141,8 +195,8 @@ impl DiskTree {
     /// both whether or not anything is written.
     fn can_flush(&self) -> bool {
         let state = *self.state();
-        state.memtable_bytes == 0
-            || (state.level0_runs < L0_RUNS_MAX && self.engine.has_space(state.memtable_bytes))
+        let has_room = state.level0_runs < L0_RUNS_MAX + state.extra_runs;
+        state.memtable_bytes == 0 || (has_room && self.engine.has_space(state.memtable_bytes))
     }
 }
 
@@ -221,6 +275,22 @@ impl KeyValueTree for DiskTree {
 
     fn set_live_bytes(&self, bytes: u64) {
         self.state().live_bytes = Some(bytes);
+    }
+
+    fn begin_wipe(&self) {
+        if self.lsm.get().is_some() {
+            self.state().wipes_requested += 1;
+            self.engine.notify();
+        }
+    }
+
+    fn is_wiped(&self) -> bool {
+        let requested = self.state().wipes_requested;
+        let mut wiped = self.wiped();
+        wiped.remains.retain(|file| file.try_exists().unwrap_or(true));
+        wiped.request == requested
+            && wiped.remains.is_empty()
+            && matches!(self.engine.directory.has_other_generations(self.id), Ok(false))
     }
 
     fn delete(&self) -> Result<(), RecordsError> {

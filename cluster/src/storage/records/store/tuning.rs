@@ -25,9 +25,20 @@ pub(super) const L0_RUNS_URGENT: usize = 16;
 /// at most 2.5 bytes for each byte freed.
 const GARBAGE_PERCENT: RangeInclusive<u64> = 40..=50;
 
-/// Level-0 runs at which flushes wait for compaction. The distance from [`L0_RUNS_COMPACT`] absorbs
-/// the writes that arrive during a full compaction.
+/// The same while the disk is short of space. [`Tuning::garbage_bytes_min`] is then divided into
+/// this many parts, because it adds up over all shards.
+pub(super) const SHORT_GARBAGE_PERCENT: u64 = 20;
+pub(super) const SHORT_GARBAGE_PARTS: u64 = 128;
+
+/// Level-0 runs at which flushes wait for compaction.
 pub(super) const L0_RUNS_MAX: usize = 48;
+
+/// The most runs that a full compaction adds to that. The next compaction opens a file for each.
+pub(super) const L0_EXTRA_RUNS_MAX: u64 = 152;
+
+// lsm-tree's manifest truncates a level's number of runs to one byte, which would damage the tree.
+// The margin is for the flush that begins each full compaction, and ignores the limit.
+const _: () = assert!(L0_RUNS_MAX as u64 + L0_EXTRA_RUNS_MAX + 50 <= u8::MAX as u64);
 
 /// Values of at least this size go to blob files, so that compaction moves only their keys. A blob
 /// takes about 100 bytes more, which would be over a tenth of a smaller value.

@@ -182,3 +182,71 @@ async fn a_failed_compaction_stops_the_store_and_names_the_cause() {
     let error = fixture.records.failed().await.to_string();
     assert!(error.contains("shards/3-0: damaged") && error.contains("No such file"), "{error}");
 }
+
+#[test]
+fn a_store_that_is_short_of_space_frees_even_a_little_garbage() {
+    let fixture = Fixture::new();
+    insert(&fixture.shard(), 0..1000);
+    fixture.flush_to_tables();
+    expire(&fixture.shard(), 0..1000);
+    assert!(fixture.file_bytes() > 500_000);
+    fixture.records.set_short(true);
+    eventually("the files are deleted", || fixture.file_bytes() < 40_000);
+}
+
+#[test]
+fn a_wipe_removes_single_values_from_tables_and_blob_files_once_no_view_reads_them() {
+    let fixture = Fixture::new();
+    let shard = fixture.shard();
+    let tree = fixture.folder.path().join("records/shards/3-0");
+    let file_with = |number: u64| {
+        let value = record(number);
+        let files = ["tables", "blobs"].map(|name| fs::read_dir(tree.join(name)).unwrap());
+        files.into_iter().flatten().map(|entry| entry.unwrap().path()).find(|path| {
+            fs::read(path).unwrap_or_default().windows(value.len()).any(|bytes| bytes == value)
+        })
+    };
+    for numbers in [0..200, 200..400] {
+        insert(&shard, numbers);
+        fixture.flush_to_tables();
+    }
+    let clean_blob_file = file_with(8).unwrap();
+    let erased = [207, 208];
+    let view = shard.view().unwrap();
+    expire(&shard, erased.into_iter());
+
+    shard.begin_wipe().unwrap();
+    eventually("the tree is compacted", || {
+        let stats = fixture.records.stats();
+        stats.level0_runs == 0 && stats.compacting_bytes == 0
+    });
+    assert!(!shard.is_wiped() && erased.iter().all(|number| file_with(*number).is_some()));
+    drop(view);
+    eventually("the files are deleted", || shard.is_wiped());
+    assert_eq!(erased.map(file_with), [None, None]);
+    assert_eq!(file_with(8), Some(clean_blob_file), "it is not copied");
+
+    drop(shard);
+    assert_holds(&fixture.reopened().shard(), 400, |number| !erased.contains(&number));
+}
+
+#[test]
+fn level0_has_room_for_the_writes_during_a_full_compaction() {
+    let fixture = Fixture::small(TempDir::new().unwrap());
+    let shard = fixture.shard();
+    insert(&shard, 0..600);
+    shard.begin_wipe().unwrap();
+    eventually("the tree is compacted", || shard.is_wiped());
+
+    // To a flush, this looks as if that compaction were still running.
+    let tree = fixture.records.store.disk().unwrap().trees().remove(0);
+    eventually("the tree is idle", || !std::mem::replace(&mut tree.state().busy, true));
+    let writer = std::thread::spawn(move || {
+        for number in 600..652 {
+            insert(&shard, number..=number);
+            shard.sync().unwrap();
+        }
+    });
+    eventually("no flush waits", || writer.is_finished());
+    assert_eq!(fixture.records.stats().level0_runs, 52);
+}

@@ -192,3 +192,54 @@ fn recycled_segment_is_not_written_before_its_rename_is_durable() {
         }
     }
 }
+
+/// Calls `step`, which wakes the writer, until it returns `true`.
+fn drive(mut step: impl FnMut() -> bool) {
+    let start = std::time::Instant::now();
+    while !step() {
+        assert!(start.elapsed() < WAIT_TIMEOUT, "the log makes no progress");
+        thread::park_timeout(Duration::from_millis(1));
+    }
+}
+
+#[test]
+fn a_tight_log_shrinks_to_two_files_without_new_entries() {
+    let disk = FaultyDisk::default();
+    let options = WalOptions { segments_held: 16, ..options(SEGMENT) };
+    let wal = Wal::open(Arc::new(disk.clone()), options).unwrap();
+    append(&wal, B, 5..8);
+    churn(&disk, &wal, A, 10);
+    settle(&wal);
+    assert!(disk.files().len() > 10, "the idle shard pins every segment");
+
+    drive(|| {
+        wal.set_tight(true);
+        disk.files().len() <= 2
+    });
+    assert_eq!(states(&open(&disk.as_after_crash(0), SEGMENT)), states(&wal));
+}
+
+#[tokio::test]
+async fn a_wipe_leaves_no_purged_entry_in_any_file_and_survives_crashes() {
+    let disk = FaultyDisk::default();
+    let wal = open(&disk, SEGMENT);
+    append(&wal, B, 5..8);
+    churn(&disk, &wal, A, 12);
+    wal.shard(A).purge(wal.shard(A).last_index().unwrap(), "mark".into());
+    let purged = format!("of shard {A}");
+    let has_purged = |disk: &FaultyDisk| {
+        disk.files().values().any(|bytes| String::from_utf8_lossy(bytes).contains(&purged))
+    };
+    assert!(has_purged(&disk));
+
+    wal.begin_wipe().await;
+    let mut seed = 0;
+    drive(|| {
+        let is_wiped = wal.continue_wipe();
+        seed += 1;
+        assert_eq!(states(&open(&disk.as_after_crash(seed), SEGMENT)), states(&wal));
+        is_wiped
+    });
+    assert!(!has_purged(&disk) && !has_purged(&disk.as_after_crash(0)));
+    append(&wal, B, 8..9);
+}
