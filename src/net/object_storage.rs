@@ -157,6 +157,10 @@ impl cluster::backup::ObjectStore for ObjectStorage {
         .boxed()
     }
 
+    fn prefers_lookups(&self) -> bool {
+        matches!(self.backend, Backend::Bucket(..))
+    }
+
     fn delete(&self, name: String) -> BoxFuture<'_, io::Result<()>> {
         async move {
             let (store, path) = self.open(&name, Access::Existing).await?;

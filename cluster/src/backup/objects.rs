@@ -85,6 +85,13 @@ pub trait ObjectStore: Display + Send + Sync {
         Box::pin(std::future::ready(false))
     }
 
+    /// Whether [`Self::exists`] costs less than a listing, and sees a new object as soon. On a
+    /// network mount it does not, because the kernel remembers that a name was missing.
+    #[doc(hidden)]
+    fn prefers_lookups(&self) -> bool {
+        false
+    }
+
     /// Deletes an object, if it exists.
     fn delete(&self, name: String) -> BoxFuture<'_, io::Result<()>>;
 }

@@ -31,6 +31,9 @@ const CHECKS_PER_ROUND: usize = 2;
 const DELETES_PER_ROUND: usize = 256;
 const CONCURRENT_REQUESTS: usize = 16;
 
+/// Indexes are deleted one by one, and a backlog of them must not delay the next round.
+const INDEX_DELETES_MAX: Duration = Duration::from_secs(1);
+
 pub(super) struct Cleanup<'a> {
     store: &'a dyn ObjectStore,
     mode: Mode,
@@ -125,12 +128,22 @@ impl<'a> Cleanup<'a> {
         let store = self.store;
         let limit = if self.mode == Mode::Single { usize::MAX } else { DELETES_PER_ROUND };
         let unlisted = self.known.difference(listed).take(limit).cloned();
-        let deletes = Vec::from_iter(
-            unlisted.map(|name| async move { store.delete(name.clone()).await.map(|()| name) }),
-        );
+        let (parts, indexes): (Vec<_>, Vec<_>) = unlisted.partition(|name| name.starts_with(PARTS));
+        let delete = |name: String| async move { store.delete(name.clone()).await.map(|()| name) };
+
+        let deletes = Vec::from_iter(parts.into_iter().map(delete));
         let mut deletes = stream::iter(deletes).buffer_unordered(CONCURRENT_REQUESTS);
         while let Some(deleted) = deletes.next().await {
             self.known.remove(&deleted.map_err(store_failed("delete from", store))?);
+        }
+
+        // A gap after an old index would tell its idle writer that nobody has written since.
+        let end = clock::now() + INDEX_DELETES_MAX;
+        for name in indexes {
+            self.known.remove(&delete(name).await.map_err(store_failed("delete from", store))?);
+            if self.mode == Mode::Continuous && clock::now() >= end {
+                break;
+            }
         }
         Ok(())
     }

@@ -129,7 +129,7 @@ async fn lead<'a>(
     {
         let before = open.number;
         let result = open.round(SWEEP_BYTES).await;
-        // A commit shows that nobody else has written, and so saves a listing.
+        // A commit shows that nobody else has written, and so saves a request.
         if open.number > before || open.is_current().await? {
             (status.complete_until, status.bytes) = (open.complete_until, open.bytes);
             return result.map(drop);

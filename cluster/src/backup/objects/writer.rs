@@ -181,10 +181,26 @@ impl<'a> Writer<'a> {
         Ok(exists.map_err(store_failed("read", self.store))? || self.number == 0)
     }
 
-    /// Whether nobody else has written to the store since this writer did.
+    /// Whether nobody else has written to the store since this writer did, given that it
+    /// [has its index](Self::has_its_index).
+    ///
+    /// Another writer must create the next index, and indexes are deleted oldest first. While this
+    /// writer's index exists, a lookup of the next one therefore shows as much as a listing, which
+    /// costs over ten times more. Earlier releases delete in any order, so this still lists if the
+    /// last commit, which also lists, is not recent.
     pub(super) async fn is_current(&self) -> Result<bool, BackupError> {
+        if self.store.prefers_lookups() && !self.is_stale() {
+            let is_replaced = self.store.exists(Index::name(self.number + 1)).await;
+            return Ok(!is_replaced.map_err(store_failed("read", self.store))?);
+        }
+
         let newest = Index::numbers_from(self.store, self.number).await?.pop_last();
         Ok(newest.unwrap_or(0) == self.number)
+    }
+
+    /// Whether even an idle cluster is due to rewrite its index.
+    fn is_stale(&self) -> bool {
+        self.committed_at.is_none_or(|at| at + IDLE_INTERVAL < clock::now())
     }
 
     /// Adds the changes of every shard, and sweeps up to `sweep_bytes`. Returns whether the store
@@ -318,9 +334,8 @@ impl<'a> Writer<'a> {
         else {
             return Ok(false);
         };
-        let is_stale = self.committed_at.is_none_or(|at| at + IDLE_INTERVAL < clock::now());
         metadata.set_constants(&self.client.router().meta_state());
-        if self.has_changed || is_stale || self.stored_metadata.as_ref() != Some(&metadata) {
+        if self.has_changed || self.is_stale() || self.stored_metadata.as_ref() != Some(&metadata) {
             // A linearizable read, so that the metadata is as recent as every copied record.
             let until = clock::now() + METADATA_TIMEOUT;
             let state = self.client.latest_metadata(until).await.map_err(of(ShardId::META))?;

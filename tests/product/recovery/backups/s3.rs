@@ -64,6 +64,34 @@ fn requests_for_16_busy_shards_cost_under_30_dollars_a_month() {
 }
 
 #[test]
+fn idle_rounds_list_nothing_and_still_notice_another_writer() {
+    run(async {
+        let (upstream, s3) = (Upstream::start().await, MockS3::start().await);
+        let cluster = start(&upstream, 1, Some(&s3)).await;
+        until("a whole round has listed nothing", async || {
+            s3.bucket().counts = Counts::default();
+            backed_up(&cluster).await;
+            s3.bucket().counts.lists == 0
+        })
+        .await;
+
+        // As a restore does, when it asks whether the cluster still runs.
+        let index = |number: u64| format!("index/{number:020}");
+        let number = {
+            let mut bucket = s3.bucket();
+            let (name, copy) =
+                bucket.objects.iter().rfind(|it| it.0.starts_with("index/")).unwrap();
+            let number = name["index/".len()..].parse::<u64>().unwrap() + 1;
+            let copy = copy.clone();
+            bucket.objects.insert(index(number), copy);
+            number
+        };
+        backed_up(&cluster).await;
+        assert!(s3.bucket().objects.contains_key(&index(number + 1)));
+    });
+}
+
+#[test]
 fn listings_skip_the_delete_markers_of_earlier_rounds() {
     run(async {
         let (upstream, s3) = (Upstream::start().await, MockS3::start().await);
