@@ -12,6 +12,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 declare -A shortest=(
+    [backup_memory]="--variants backup --seconds 3 --rate 100 --mebibytes 256"
     [balancers]="--balancers nginx HAProxy --events api-down --seconds 1 --no-targets"
     [basics]="--seconds 1"
     [cost]="--payments 5 --kills 1 --no-targets"

@@ -11,6 +11,12 @@ use crate::config::ProcessOptions;
 use crate::net::object_storage::{Location, ObjectStorage, Retries};
 use crate::net::shutdown::Stop;
 
+/// The threads that read local shards and write a directory. The allocator keeps free memory for
+/// each, so a small process has few.
+const THREADS_MIN: u64 = 4;
+const THREADS_MAX: u64 = 16;
+const MEMORY_PER_THREAD: u64 = 32 << 20;
+
 /// Backs up until `stop`. Nothing waits for the thread: an interrupted round leaves the previous
 /// backup intact, and a call to a lost mount may never return.
 pub(super) fn start(client: Client, cluster: String, options: &ProcessOptions, stop: Stop) {
@@ -31,7 +37,12 @@ fn run(
     delay: Duration,
     mut stop: Stop,
 ) -> io::Result<()> {
-    let runtime = Builder::new_current_thread().thread_name("backup-io").enable_all().build()?;
+    let threads = cluster::internal::total_memory() / MEMORY_PER_THREAD;
+    let runtime = Builder::new_current_thread()
+        .max_blocking_threads(threads.clamp(THREADS_MIN, THREADS_MAX) as usize)
+        .thread_name("backup-io")
+        .enable_all()
+        .build()?;
     runtime.block_on(async {
         let store = ObjectStorage::new(location, Retries::Few).must_exist(must_exist);
         let backup = async {

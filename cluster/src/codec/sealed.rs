@@ -23,8 +23,11 @@ pub(crate) enum SealedError {
 
 /// Encodes a value as a sealed file.
 pub(crate) fn seal<T: Serialize>(magic: &[u8; 8], version: u8, value: &T) -> Vec<u8> {
-    let mut bytes = magic.to_vec();
-    bytes.extend(encode_large(version, value));
+    let encoded = encode_large(version, value);
+    // The checksum would otherwise make a buffer of megabytes double.
+    let mut bytes = Vec::with_capacity(magic.len() + encoded.len() + CHECKSUM_BYTES);
+    bytes.extend_from_slice(magic);
+    bytes.extend(encoded);
     let checksum = crc32fast::hash(&bytes);
     bytes.extend_from_slice(&checksum.to_le_bytes());
     bytes

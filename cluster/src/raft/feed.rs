@@ -14,12 +14,13 @@ use super::record_store::ApplyError;
 use super::state_machine::Position;
 use super::{LeaderRead, ShardState, Stopped};
 use crate::meta::AuditId;
+use crate::runtime::memory::MemoryShare;
 use crate::runtime::task;
 use crate::storage::records::ShardRecords;
 use crate::types::ShardId;
 
 /// The page size. A larger record gets its own page.
-const PAGE_BYTES: usize = 1 << 20;
+const PAGE_BYTES: u64 = 1 << 20;
 const PAGE_CHANGES: usize = 4096;
 
 /// Stored names with their stored values; `None` marks a removal.
@@ -69,7 +70,7 @@ impl LeaderRead<'_> {
             (self.replica().shard == ShardId::META, self.replica().records.clone());
         let page = task::blocking(move || {
             let after = after.as_deref().or(is_meta.then_some(AuditId::PREFIX));
-            let chunk = records.view_after(after)?.chunk(None, bytes_max.min(PAGE_BYTES))?;
+            let chunk = records.view_after(after)?.chunk(None, bytes_max.min(page_bytes()))?;
             let (mut entries, mut is_last) = (chunk.entries, chunk.next.is_none());
             if is_meta {
                 is_last |= entries.last().is_some_and(|it| !it.0.starts_with(AuditId::PREFIX));
@@ -79,6 +80,10 @@ impl LeaderRead<'_> {
         });
         self.replica().checked(page.await.map_err(|_| Stopped)?)
     }
+}
+
+fn page_bytes() -> usize {
+    MemoryShare::BACKUP_PAGE.cap(PAGE_BYTES) as usize
 }
 
 fn changes(
@@ -105,7 +110,7 @@ fn changes(
     let changes = changes.unwrap_or_default();
     let (may_continue, mut seen, mut bytes) = (changes.len() == PAGE_CHANGES, HashSet::new(), 0);
     for change in changes {
-        if bytes >= PAGE_BYTES {
+        if bytes >= page_bytes() {
             return Ok(page);
         }
         (page.cursor, page.erases) = (change.cursor, page.erases || change.erases);

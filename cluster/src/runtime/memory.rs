@@ -66,6 +66,8 @@ impl MemoryShare {
     pub(crate) const BACKUP_JOURNAL: Self = Self(32);
     /// The objects that a backup assembles at the same time. Encoding copies each.
     pub(crate) const BACKUP_OBJECTS: Self = Self(32);
+    /// Each of the pages that a backup reads from several shards at once.
+    pub(crate) const BACKUP_PAGE: Self = Self(512);
 
     /// The share of each of `users`.
     pub(crate) fn among(self, users: usize) -> Self {

@@ -27,7 +27,11 @@ pub(super) const PART_BYTES: u64 = 8 << 20;
 const MERGE_PARTS: usize = 8;
 
 /// A tail of this size is worth a part of its own.
-pub(super) const TAIL_BYTES_MAX: u64 = 2 << 20;
+const TAIL_BYTES_MAX: u64 = 2 << 20;
+
+/// The memory of a tail's entry beside its bytes: its slots in the writer's list and in a round's
+/// copy, and its reference counts. The removal of an expired key consists mostly of this.
+const ENTRY_OVERHEAD: u64 = 256;
 
 /// Expired records leave the backup after at most this long.
 const SWEEP_INTERVAL_MAX: Millis = Millis::from_secs(24 * 3600);
@@ -61,9 +65,10 @@ pub(super) struct Round<'a> {
     pub(super) epoch: u8,
     /// What a sweep may read of each shard.
     pub(super) sweep_bytes: u64,
-    /// [`PART_BYTES`] and [`TAIL_BYTES_MAX`], as far as the memory limit allows.
+    /// [`PART_BYTES`], as far as the memory limit allows.
     pub(super) part_bytes: u64,
-    pub(super) tail_bytes_max: u64,
+    /// The memory that each tail may keep between rounds.
+    pub(super) tail_memory_max: u64,
 }
 
 /// A shard's log while it is extended. After an error it must be discarded.
@@ -108,7 +113,10 @@ impl<'a> ShardCopy<'a> {
             self.reach(checkpoint, live_bytes).await?;
         }
         self.sweep().await?;
-        if self.round.has_journal && self.tail_bytes < self.round.tail_bytes_max {
+
+        let memory = self.tail_bytes + self.tail.len() as u64 * ENTRY_OVERHEAD;
+        let is_small = self.tail_bytes < TAIL_BYTES_MAX && memory < self.round.tail_memory_max;
+        if self.round.has_journal && is_small {
             return Ok(self);
         }
         self.store_tail().await

@@ -11,7 +11,7 @@ use super::download::is_damage;
 use super::index::{Index, Part, ShardLog};
 use super::journal::Tails;
 use super::location::{METADATA_TIMEOUT, is_backup_directory, obstacle_to_takeover, probe};
-use super::shard_copy::{Mode, PART_BYTES, Round, ShardCopy, TAIL_BYTES_MAX};
+use super::shard_copy::{Mode, PART_BYTES, Round, ShardCopy};
 use super::{ObjectStore, store_failed, store_unusable};
 use crate::backup::manifest::Manifest;
 use crate::backup::origin::{Origin, restored_from};
@@ -268,7 +268,7 @@ impl<'a> Writer<'a> {
             epoch: self.client.with_quarantine(|quarantine, _| quarantine.epoch).unwrap_or(0),
             sweep_bytes: sweep_bytes / sweeping.count().max(1) as u64,
             part_bytes: MemoryShare::BACKUP_OBJECTS.among(concurrent).cap(PART_BYTES),
-            tail_bytes_max: MemoryShare::BACKUP_JOURNAL.among(shards.len()).cap(TAIL_BYTES_MAX),
+            tail_memory_max: MemoryShare::BACKUP_JOURNAL.among(shards.len()).cap(u64::MAX),
         }
     }
 

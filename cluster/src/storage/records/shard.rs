@@ -80,7 +80,10 @@ impl ShardRecords {
         if let Probe::Known(record) = self.probe(name) {
             return Ok(record.map(Bytes::from_owner));
         }
-        Ok(self.shard.current().get(&keys::record(name))?.map(Bytes::from_owner))
+        // A record from a table is a view of its whole block. A backup keeps thousands of records,
+        // each of which may have read a block of its own, at thirty times its size.
+        let found = self.shard.current().get(&keys::record(name))?;
+        Ok(found.as_deref().map(Bytes::copy_from_slice))
     }
 
     /// Like [`ShardRecords::get`], but never blocks.

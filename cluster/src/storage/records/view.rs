@@ -145,7 +145,9 @@ impl RecordsView {
                 return Ok(Chunk { entries, next });
             }
             let Some((key, record)) = scan.records.next().transpose()? else { break };
-            entries.push((Bytes::copy_from_slice(keys::name(&key)), Bytes::from_owner(record)));
+            // Without a copy, it would keep its block, which `bytes_max` does not count.
+            let record = Bytes::copy_from_slice(&record);
+            entries.push((Bytes::copy_from_slice(keys::name(&key)), record));
         }
         Ok(Chunk { entries, next: None })
     }

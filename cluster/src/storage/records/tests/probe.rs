@@ -18,6 +18,16 @@ fn only_records_in_tables_need_the_disk() {
 }
 
 #[test]
+fn record_from_a_table_does_not_keep_its_block() {
+    let fixture = Fixture::new();
+    let shard = fixture.shard();
+    commit(&shard, |batch| batch.put(b"a", vec![0; 100]));
+    shard.sync().unwrap();
+    assert!(shard.get(b"a").unwrap().unwrap().is_unique());
+    assert!(shard.view().unwrap().chunk(None, 1000).unwrap().entries[0].1.is_unique());
+}
+
+#[test]
 fn flushes_compactions_and_restarts_never_hide_a_record() {
     let folder = TempDir::new().unwrap();
     let records = Records::open_with(&folder.path().join("records"), SMALL).unwrap();
