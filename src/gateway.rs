@@ -13,6 +13,7 @@ mod decision;
 mod driver;
 pub(crate) mod dry_run;
 pub(crate) mod embedded;
+pub(crate) mod error_pages;
 mod exchange;
 pub(crate) mod grant_proof;
 mod headers;

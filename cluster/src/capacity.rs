@@ -5,16 +5,18 @@
 //! measures itself (`meter`), and every process keeps each node's last [`StorageReport`]. A node
 //! that falls silent changes nothing.
 
+mod allowance;
 mod meter;
 mod report;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use protocol::internal::Claim;
 
+use self::allowance::Allowance;
 pub(crate) use self::meter::{Meter, Reading};
 pub use self::report::{Pressure, StorageReport, StorageUse, TenantUse};
 use crate::runtime::metric_names::STORAGE_REFUSALS;
@@ -46,6 +48,7 @@ pub(crate) struct Capacity {
     reports: Mutex<BTreeMap<NodeId, StorageReport>>,
     defaults: Mutex<Option<Arc<DefaultQuotas>>>,
     refusals: AtomicU64,
+    allowance: Mutex<Allowance>,
 }
 
 impl Shortage {
@@ -72,6 +75,13 @@ impl Capacity {
         let reports = self.reports();
         let reported = nodes.iter().filter_map(|node| reports.get(node));
         reported.map(|report| report.pressure).max().unwrap_or_default()
+    }
+
+    /// Whether all of `nodes` can spare `bytes` that need not be stored. If so, counts them.
+    pub(crate) fn take_spare(&self, nodes: &[NodeId], bytes: u64, now: Instant) -> bool {
+        let room = nodes.iter().map(|node| allowance::room(self.reports().get(node))).min();
+        let room = room.unwrap_or_else(|| allowance::room(None));
+        self.allowance.lock().expect("no holder panics").spend(bytes, room, now)
     }
 
     pub(crate) fn set_defaults(&self, defaults: DefaultQuotas) {

@@ -103,6 +103,16 @@ impl<'a> RouteMatch<'a> {
         CallerKind::of(credential, self.auth, self.settings.callers.tenant.is_some())
     }
 
+    /// Whether anyone can call with such a credential. As for the default quota, the sender of a
+    /// webhook does not count.
+    pub(crate) fn is_unverified(&self, credential: &str) -> bool {
+        match self.caller_kind(credential) {
+            CallerKind::Verified | CallerKind::Named => false,
+            CallerKind::Stable | CallerKind::Rotating => true,
+            CallerKind::Anonymous => !self.settings.callers.ignores_credentials,
+        }
+    }
+
     /// The credential part of a caller's record names; `None` for the tenant's shared key space.
     pub(crate) fn key_space<'c>(&self, credential: &'c str) -> Option<&'c str> {
         let isolates = self.operation.isolate == Isolate::Credential;

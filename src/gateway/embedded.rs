@@ -32,6 +32,7 @@ use super::response::render;
 use super::store_policy::StorePolicy;
 use crate::admission::BodyMemory;
 use crate::auth::tenant::Identity;
+use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::{CallerKind, Mode, OperationSettings, Policy, RouteMatch};
 use crate::net::body::decompress::Content;
 use crate::net::json_rpc::Call;
@@ -180,6 +181,11 @@ impl Incoming {
         let incoming = protocol.has_envelope().then(|| Arc::clone(self))?;
         let read = move || protocol.message(&incoming.decode().ok()?.content.body).call().cloned();
         offload::run(self.body.as_ref()?.len(), read).await
+    }
+
+    /// Whether the application has not authenticated the caller of a protected request.
+    pub(crate) fn is_unverified(&self, route: &RouteMatch<'_>) -> bool {
+        self.caller.is_none() && route.is_unverified(ANONYMOUS_CREDENTIAL)
     }
 
     fn caller(&self) -> Caller<'_> {

@@ -8,7 +8,7 @@ use metrics::{Counter, Histogram, counter, gauge, histogram};
 use crate::telemetry::log_limit::LogLimit;
 use crate::telemetry::metrics::cached;
 pub use crate::telemetry::metrics::gateway::*;
-use crate::telemetry::metrics::process::UNSTORED_BODIES;
+use crate::telemetry::metrics::process::{OMITTED_PAGES, UNSTORED_BODIES};
 
 pub(crate) fn executed() {
     cached!(Counter, counter!(EXECUTED)).increment(1);
@@ -33,6 +33,19 @@ pub(crate) fn unstored_body() {
     counter!(UNSTORED_BODIES).increment(1);
     if LOGGED.allows() {
         tracing::warn!("no memory to store the body of a response; raise the memory limit");
+    }
+}
+
+/// Reports an error page that was left out to save storage.
+pub(super) fn omitted_page() {
+    static LOGGED: LogLimit = LogLimit::new();
+
+    counter!(OMITTED_PAGES).increment(1);
+    if LOGGED.allows() {
+        tracing::warn!(
+            "stored an unverified caller's 404 or 405 without its body; add storage, or limit the \
+             rate of such callers"
+        );
     }
 }
 

@@ -119,7 +119,9 @@ impl Gateway {
     ) -> StorePolicy {
         let caller = route.caller_kind(&identity.credential);
         let rules = route.effect_rules(caller, self.shared.settings.answers_from);
-        StorePolicy::new(route.settings, rules.for_request(shape), memory)
+        let mut policy = StorePolicy::new(route.settings, rules.for_request(shape), memory);
+        policy.is_unverified = route.is_unverified(&identity.credential);
+        policy
     }
 
     /// A search for the record of the request with this head.

@@ -47,6 +47,8 @@ pub(crate) struct StorePolicy {
     pub(crate) memory: BodyMemory,
     /// How to read the marker; `None` if the grant has no journal.
     pub(crate) journal: Option<Expectation>,
+    /// Whether the caller's [error pages](super::error_pages) may be left out.
+    pub(super) is_unverified: bool,
 }
 
 impl StorePolicy {
@@ -65,6 +67,7 @@ impl StorePolicy {
             stream: None,
             memory,
             journal: None,
+            is_unverified: false,
         }
     }
 
@@ -204,12 +207,8 @@ impl StorePolicy {
 
     /// Keeps a body, or only its length and digest if it exceeds `max_snapshot`.
     pub(super) fn stored_body(&self, body: &[u8]) -> StoredBody {
-        let bytes = body.len() as u64;
-        if bytes > self.max_snapshot {
-            return StoredBody::Measured(BodySummary {
-                bytes,
-                sha256: Sha256::digest(body).into(),
-            });
+        if body.len() as u64 > self.max_snapshot {
+            return summary(body);
         }
         StoredBody::Whole(body.to_vec())
     }
@@ -230,4 +229,10 @@ impl StorePolicy {
             .chain(router::handler_mark(head.status.as_u16(), headers))
             .collect()
     }
+}
+
+/// The length and digest that stand for a body which is not kept.
+pub(super) fn summary(body: &[u8]) -> StoredBody {
+    let sha256 = Sha256::digest(body).into();
+    StoredBody::Measured(BodySummary { bytes: body.len() as u64, sha256 })
 }

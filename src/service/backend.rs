@@ -157,6 +157,13 @@ impl Store {
         self.stored_name(name).is_ok_and(|name| RecordClient(client).awaits_election(&name))
     }
 
+    /// See [`RecordClient::take_spare_storage`].
+    pub(crate) fn take_spare_storage(&self, name: &RecordName, bytes: u64) -> bool {
+        let Self::Cluster(client, _) = self else { return true };
+        let Ok(name) = self.stored_name(name) else { return true };
+        RecordClient(client).take_spare_storage(&name, bytes)
+    }
+
     /// Submits the renewal of a holder that needs no record with a rejection.
     pub(crate) async fn renew(
         &self,

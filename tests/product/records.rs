@@ -3,6 +3,7 @@
 pub(crate) mod claims_api;
 pub(crate) mod default_quota;
 pub(crate) mod entry_points;
+mod error_pages;
 pub(crate) mod fingerprint_rules;
 pub(crate) mod incident;
 pub(crate) mod keys;

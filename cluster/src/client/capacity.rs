@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::Client;
+use protocol::RecordName;
+
+use super::{Client, RecordClient};
 use crate::capacity::{DefaultQuotas, StorageReport};
+use crate::clock;
 use crate::types::NodeId;
 
 /// Tells the node behind `client` which quotas of the active policy are defaults.
@@ -14,4 +17,16 @@ pub fn set_default_quotas(client: &Client, defaults: DefaultQuotas) {
 /// The last report of each node that stores a shard. Reads only memory.
 pub fn storage_reports(client: &Client) -> BTreeMap<NodeId, StorageReport> {
     client.router().storage_reports()
+}
+
+impl RecordClient<'_> {
+    /// Whether the replicas of `name` can spare `bytes` that need not be stored. If so, counts
+    /// them as spent. Reads only memory.
+    pub fn take_spare_storage(self, name: &RecordName, bytes: u64) -> bool {
+        let router = self.0.router();
+        let metadata = router.metadata();
+        let shard = metadata.shards.get(usize::from(router.shard_of(name).0));
+        let replicas = shard.map(|shard| shard.goal()).unwrap_or_default();
+        router.capacity.take_spare(replicas, bytes, clock::now())
+    }
 }

@@ -24,7 +24,7 @@ use super::{Call, grant, journal};
 use crate::api::{Api, extract, json, metrics};
 use crate::config::RouteMatch;
 use crate::gateway::embedded::{self, Delivery, Finished, Incoming};
-use crate::gateway::grant_proof;
+use crate::gateway::{error_pages, grant_proof};
 use crate::net::{json_rpc, offload};
 use crate::problem::{Audience, Code, Problem};
 use crate::protocols::Recipient;
@@ -238,8 +238,18 @@ async fn decide(
     let journal =
         journal.inspect(|journal| note_grant(&store, &route.settings.name, &name, journal));
     let journal = journal.map(|journal| journal.expectation());
-    let handle =
-        Handle { name, operation, grant, attempt_no, added, shape, rpc_call, journal, relay };
+    let handle = Handle {
+        name,
+        operation,
+        grant,
+        attempt_no,
+        added,
+        shape,
+        rpc_call,
+        journal,
+        relay,
+        is_unverified: incoming.is_unverified(route),
+    };
     Ok(json(StatusCode::CREATED, outcome::serialize(&HttpGrant::new(granted, &handle, &headers))))
 }
 
@@ -291,8 +301,18 @@ async fn refused(
 )]
 pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let HttpCompleteBody { handle, response, journal: marker } = extract::body(&call.body)?;
-    let Handle { name, operation, grant, attempt_no, added, shape, rpc_call, journal, relay } =
-        Handle::decode(&handle, &api.policy, &call.identity)?;
+    let Handle {
+        name,
+        operation,
+        grant,
+        attempt_no,
+        added,
+        shape,
+        rpc_call,
+        journal,
+        relay,
+        is_unverified,
+    } = Handle::decode(&handle, &api.policy, &call.identity)?;
     api.policy.disabled.check_operation(&operation)?;
     let route = api.policy.of_stored(&operation);
     let body = decode_body(response.as_ref().and_then(|it| it.body_base64.as_deref()))?;
@@ -312,7 +332,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     };
     finished.read_marker(&api.backend, journal::marker(marker.as_deref())?, api.memory.clone());
     let command = finished.command(&api.backend, api.memory.clone());
-    let decided = grant::submit(&api, &api.backend, command, call.deadline).await?;
+    let decided = submit_outcome(&api, command, is_unverified, call.deadline).await?;
     api.lease_stats.completed(&grant.token);
     advise_on(&api, &finished, &decided.outcome);
     let added = added.parse().unwrap_or_default();
@@ -335,6 +355,31 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
             echo.set_defaults(response.headers_mut());
             respond(&api, recipient.deliver(response).await, added).await
         }
+    }
+}
+
+/// Submits the end of an execution, without an error page for which there is no room.
+async fn submit_outcome(
+    api: &Api,
+    mut command: Command,
+    is_unverified: bool,
+    deadline: Instant,
+) -> Result<CommandOutput, Problem> {
+    let alternative = match &mut command {
+        Command::Complete { name, grant, response } if is_unverified => {
+            error_pages::fit_with_alternative(response, &api.backend, name)
+                .map(|response| Command::Complete { name: name.clone(), grant: *grant, response })
+        }
+        _ => None,
+    };
+
+    let decided = grant::submit(api, &api.backend, command, deadline).await?;
+    match (&decided.outcome, alternative) {
+        // The middleware may be repeating a call that stored the other form.
+        (Outcome::Stale { .. }, Some(other)) => {
+            grant::submit(api, &api.backend, other, deadline).await
+        }
+        _ => Ok(decided),
     }
 }
 

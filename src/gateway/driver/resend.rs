@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::submission::SUBMIT_WAIT;
 use super::{Driver, Job, now};
 use crate::gateway::exchange::{self, ExchangeEvent, UpstreamResponse};
-use crate::gateway::{grant_proof, headers, upstream};
+use crate::gateway::{error_pages, grant_proof, headers, upstream};
 use crate::problem::Problem;
 use crate::service::journal;
 
@@ -151,8 +151,12 @@ impl Driver {
         let Job { store_policy: policy, backend: store, claim, .. } = &self.job;
         let status = policy.status(reply);
         let mut disposition = policy.disposition(reply);
-        if let Disposition::Store(stored) = &disposition {
+        if let Disposition::Store(stored) = &mut disposition {
             self.job.terms.traffic.count_stored(stored.status);
+            // The response to a background attempt reaches its caller only as a replay.
+            if policy.is_unverified && !claim.is_background() {
+                error_pages::fit(stored, store, &claim.name);
+            }
         }
         let progress = policy.progress(&reply.head, reply.body.whole());
         let (Some(operation), Some(expected), Some(mut progress)) =

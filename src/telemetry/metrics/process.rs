@@ -20,6 +20,7 @@ pub(crate) const RESOURCE_LIMIT: &str = "oncegate_resource_limit";
 pub(crate) const HELD_BY_ROUTE: &str = "oncegate_resource_held_by_route";
 pub(crate) const HELD_BY_TENANT: &str = "oncegate_resource_held_by_tenant";
 pub(crate) const UNSTORED_BODIES: &str = "oncegate_gateway_unstored_bodies_total";
+pub(crate) const OMITTED_PAGES: &str = "oncegate_gateway_omitted_error_pages_total";
 
 /// Counts a refusal for lack of `resource`.
 pub(crate) fn count_overload(resource: &'static str) {
@@ -29,6 +30,7 @@ pub(crate) fn count_overload(resource: &'static str) {
 pub(super) fn register() {
     counter!(LOG_LINES_DROPPED).increment(0);
     counter!(UNSTORED_BODIES).increment(0);
+    counter!(OMITTED_PAGES).increment(0);
     let commit = crate::telemetry::build::commit();
     gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION"), "commit" => commit).set(1);
     for name in [POLICY_VERSION, POLICY_DEGRADED, FORMER_NAMINGS, FORMER_NAMING_RECORDS] {

@@ -128,6 +128,9 @@ pub(super) struct Handle {
     /// The JSON-RPC call that a replay or an error is addressed to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rpc_call: Option<Call>,
+    /// Whether the caller's error pages may be left out. Earlier releases ignore it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_unverified: bool,
     /// `None` if the grant has no journal.
     #[serde(flatten)]
     pub(super) journal: Option<Expectation>,
