@@ -222,7 +222,7 @@ impl Records {
         self.store.sums.of(group)
     }
 
-    /// The usage of all groups that `counts` selects, summed over the node's shards.
+    /// The usage of all groups whose first byte `counts` selects, summed over the node's shards.
     pub(crate) fn tally_over(&self, counts: impl Fn(&[u8]) -> bool) -> Tally {
         self.store.sums.over(counts)
     }
