@@ -220,8 +220,14 @@ fn free_key_remembers_its_request_for_a_whole_retention() {
         shard.real += DRAIN;
         shard.release(0, grant.fence);
     };
+    let follows_restore: fn(&mut Shard) = |shard| {
+        let restored_until = shard.clock().plus(Millis::new(WEEK));
+        let claim = JournalClaim { restored_until, ..journal_claim(false, Some(0)) };
+        let (grant, _) = shard.attempt(&claim).unwrap();
+        shard.submit(Command::Release { name: name(0), grant, evidence: ReleaseEvidence::NotSent });
+    };
 
-    for free_key in [is_rejected, is_released, leaves_tombstone] {
+    for free_key in [is_rejected, is_released, leaves_tombstone, follows_restore] {
         for error in [DAY, 8 * DAY] {
             let mut shard = Shard::new();
             free_key(&mut shard);
