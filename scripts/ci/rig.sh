@@ -23,6 +23,7 @@ declare -A shortest=(
     [goodput]="--stores oncegate --seconds 20 --offered 100 --plot $work/goodput.svg"
     [homes]="--seconds 1 --megabytes 1"
     [incidents]="--events killed-replica --servers uvicorn node --rate 2"
+    [large_shard]="--mebibytes 128 --response-bytes 32768 --rate 20"
     [memory]="--rows small gateway --seconds 2 --rate 5"
     [namings]="--runs 1 --seconds 2"
     [overhead]="--runs 1 --seconds 2"
