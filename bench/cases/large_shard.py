@@ -63,12 +63,15 @@ class LargeShard(Cluster):
             unsent -= 1
             return unsent >= 0
 
+        def has_more() -> bool:
+            return unsent > 0
+
         # A saturated node refuses some keys, which the next round makes up for.
         while keys > 0:
             unsent = keys
             stored, _ = await asyncio.gather(
                 self.store("/orders", LASTING_CONNECTIONS, takes_one),
-                self.store("/carts", EXPIRING_CONNECTIONS, lambda: unsent > 0),
+                self.store("/carts", EXPIRING_CONNECTIONS, has_more),
             )
             if stored == 0:
                 raise RuntimeError("the node stores no more keys")
