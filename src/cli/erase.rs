@@ -65,6 +65,9 @@ pub(super) fn run(args: &EraseArgs) -> Result<(), CliError> {
     if !api.json {
         println!("{erased} {}", if *dry_run { "would be erased" } else { "erased" });
     }
+    if erased + unfinished == 0 {
+        eprintln!("found nothing to erase for the tenant {tenant:?}; check the name's spelling");
+    }
     if unfinished > 0 {
         eprintln!("{unfinished} in flight or indeterminate; erase again once they have an outcome");
     }

@@ -238,7 +238,7 @@ fn abandon(args: &AbandonArgs) -> Result<(), CliError> {
     if args.api.json {
         println!("{remaining}");
     } else {
-        println!("former naming {} was abandoned: its keys execute as new", args.id);
+        println!("former naming {} was abandoned: its keys can execute again", args.id);
         print!("{}", former_namings::lines(&decode(&remaining)?));
     }
     Ok(())

@@ -242,7 +242,7 @@ pub(super) fn apply_problem(error: ApplyError) -> Problem {
         | ApplyError::NamingsPending(_)
         | ApplyError::SetsPending
         | ApplyError::NoRequestKey
-        | ApplyError::TooManyNamings
+        | ApplyError::TooManyNamings(_)
         | ApplyError::UnreadableNamings(_)
         | ApplyError::RestoredKeys(_)
         | ApplyError::OldNames(_) => {

@@ -36,7 +36,7 @@ pub(super) fn step_notice(step: &ClockStepView) -> String {
     let step_ms = step.step_ms;
     let direction = if step_ms > 0 { "ahead of" } else { "behind" };
     let remedy = if step.needs_acceptance {
-        "correct them or, if they are right, run `oncegate cluster accept-clock`"
+        "correct them or, if they are right, run `oncegate cluster accept-clock --reason TEXT`"
     } else {
         "cluster time will follow them if the step lasts"
     };

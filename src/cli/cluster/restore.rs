@@ -16,6 +16,7 @@ use crate::api::record_view::time;
 use crate::cli::audit::ReasonArgs;
 use crate::cli::toml_text::escapable;
 use crate::cli::{CliError, by_secret, folder, print_warnings, progress, read_text};
+use crate::config::keyring::FROM_VARIABLE;
 use crate::config::keyring::Keyring;
 use crate::config::{ConfigError, Diagnostic, Policy, Process, ProcessOptions};
 use crate::service::audit::{Ending, Entry};
@@ -260,7 +261,13 @@ fn require_keys(
     let loses_names = !keys.unreadable_constants().is_empty();
     let (problem, remedy) = if !missing.is_empty() {
         let remedy = match &options.encryption {
-            Some(settings) => format!("Add them to {}", settings.key_file.display()),
+            Some(settings) => {
+                let source = settings.key_file.display().to_string();
+                // Without the prefix, a value that has leaked would admit nodes again.
+                let is_variable = source.starts_with(FROM_VARIABLE);
+                let how = if is_variable { ", each with the prefix \"decrypt:\"" } else { "" };
+                format!("Add them to {source}{how}")
+            }
             None => format!("Set [encryption] key_file in {}", args.config.display()),
         };
         (format!("missing encryption keys: {}", missing.join(", ")), remedy)

@@ -83,7 +83,7 @@ impl Deployment {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 Err(error) => {
-                    is_at_limit = matches!(error, ApplyError::TooManyNamings);
+                    is_at_limit = matches!(error, ApplyError::TooManyNamings(_));
                     break error.to_string();
                 }
             }

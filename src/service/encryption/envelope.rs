@@ -42,7 +42,10 @@ const PACKED: u16 = 0x8000;
 
 #[derive(Debug, PartialEq, Eq, Error)]
 pub(super) enum DecryptError {
-    #[error("key {0} is missing; add it to the file in [encryption] key_file")]
+    #[error(
+        "key {0} is missing; add it to the file in [encryption] key_file, or to ONCEGATE_SECRET \
+         with the prefix \"decrypt:\""
+    )]
     MissingKey(KeyId),
     #[error("the ciphertext was modified or belongs to another record")]
     Corrupt,

@@ -127,14 +127,14 @@ pub(crate) enum ApplyError {
          {FORMER_NAMINGS}; upgrade every node and gateway, or pass --abandon-old-names"
     )]
     NamingsPending(String),
-    /// The change would exceed the limits on former namings.
+    /// The change would exceed a limit on former namings. The text says which count towards it.
     #[error(
-        "at most {RULES_MAX} former namings of operations and {} MiB of them in all can drain at \
-         once; see `oncegate cluster status`, then wait for one to drain or drop one with \
-         `oncegate policy abandon`, after which its keys can execute again",
-        FORMER_NAMINGS_BYTES_MAX >> 20
+        "at most {RULES_MAX} former namings of operations and {mebibytes} MiB of them in all can \
+         drain at once; see {0} in `oncegate cluster status`, then wait for one to drain or drop \
+         one with `oncegate policy abandon`, after which its keys can execute again",
+        mebibytes = FORMER_NAMINGS_BYTES_MAX >> 20
     )]
-    TooManyNamings,
+    TooManyNamings(String),
     /// A later release stored the former namings.
     #[error(
         "this release cannot read the former namings; pass --abandon-old-names to drop them: {0}"

@@ -143,8 +143,14 @@ impl Plan {
         let is_limited = self.history.namings.last().is_some_and(FormerNaming::is_limited);
         let count = if is_limited { self.history.rules_count() } else { 0 };
         let bytes = self.history.encode().len();
-        if count > RULES_MAX || bytes > FORMER_NAMINGS_BYTES_MAX {
-            return Err(ApplyError::TooManyNamings);
+        if count > RULES_MAX {
+            // Abandoning any other naming would give up its keys for nothing.
+            let limited = self.history.namings.iter().filter(|naming| naming.is_limited());
+            let ids = Vec::from_iter(limited.take(count - 1).map(|naming| naming.id.to_string()));
+            return Err(ApplyError::TooManyNamings(format!("the namings {}", ids.join(", "))));
+        }
+        if bytes > FORMER_NAMINGS_BYTES_MAX {
+            return Err(ApplyError::TooManyNamings("all namings".to_owned()));
         }
 
         let used = if count >= RULES_MAX / 4 * 3 {

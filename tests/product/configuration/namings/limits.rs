@@ -23,8 +23,6 @@ fn renames_warn_before_their_limit_and_routes_are_listed_beyond_it() {
             let warns = applied.to_string().contains(&format!("{number} of the 16 former"));
             assert_eq!(warns, number >= 12, "{applied}");
         }
-        let refused = cluster.apply(0, &listed("name-17", ""), false).await;
-        assert!(refused.text().contains("at most 16 former namings"), "{refused:?}");
 
         let mut policy = listed("name-16", "");
         for number in 1..=3 {
@@ -33,6 +31,9 @@ fn renames_warn_before_their_limit_and_routes_are_listed_beyond_it() {
             let applied = apply(&cluster, &policy).await;
             assert!(!applied.to_string().contains("former-namings-low"), "{applied}");
         }
+
+        let refused = cluster.apply(0, &policy.replace("name-16", "name-17"), false).await;
+        assert!(refused.text().contains("15, 16 in `oncegate cluster status`"), "{refused:?}");
 
         for order in &sent {
             assert!(order.post(cluster.gateway(0)).await.is_replay());
