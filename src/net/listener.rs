@@ -24,7 +24,7 @@ use http::request::Parts;
 use http::{Extensions, Request, Version};
 use hyper::body::Incoming;
 use rustls::ServerConfig;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{self, Sleep};
 
@@ -33,19 +33,22 @@ use crate::net::rpc::ErrorFormat;
 use crate::net::shutdown::Stop;
 use crate::net::tls::{ServerFiles, ServerTls, TlsError};
 use crate::problem::{self, Code, Problem};
+use accept::{Accepted, accept, backlog, is_client_error};
 use body_timeout::TimeoutBody;
 pub(crate) use body_timeout::{BodyFault, StreamTimeout};
 use detect::HttpVersion;
 use handshake::{Connection, negotiate};
 use linger::LingerBody;
 pub(crate) use local_response::HeaderProbe;
+pub(crate) use pinned::{GLOBAL_QUEUE_INTERVAL, PinnedThreads};
 pub(crate) use routes::Routes;
 pub(crate) use rules::ClientTimeouts;
 use rules::Rules;
-use slots::{Slot, Slots};
+use slots::Slots;
 pub(crate) use target_escape::escape_target;
 pub(crate) use tunnel::Tunnel;
 
+mod accept;
 mod body_timeout;
 mod detect;
 mod framing;
@@ -56,6 +59,7 @@ mod http2;
 mod linger;
 mod local_response;
 mod parse_error;
+mod pinned;
 pub(crate) mod probe;
 mod response_timeout;
 mod routes;
@@ -101,6 +105,7 @@ pub struct Port {
     tls: Option<ServerTls>,
     connections_max: usize,
     rules: Rules,
+    threads: PinnedThreads,
 }
 
 impl Port {
@@ -122,12 +127,23 @@ impl Port {
     pub(crate) fn limit_connections(self, connections_max: usize) -> Self {
         Self { connections_max, ..self }
     }
+
+    /// Serves each HTTP/1.1 connection on one of `threads`.
+    pub(crate) fn pin_to(self, threads: PinnedThreads) -> Self {
+        Self { threads, ..self }
+    }
 }
 
 /// Creates a plaintext port.
 impl From<TcpListener> for Port {
     fn from(listener: TcpListener) -> Self {
-        Self { listener, tls: None, connections_max: CONNECTIONS_MAX, rules: Rules::default() }
+        Self {
+            listener,
+            tls: None,
+            connections_max: CONNECTIONS_MAX,
+            rules: Rules::default(),
+            threads: PinnedThreads::default(),
+        }
     }
 }
 
@@ -163,12 +179,18 @@ pub(crate) async fn serve_routes(
     mut stop: Stop,
     drain: Duration,
 ) -> bool {
-    let Port { listener, tls, connections_max, rules } = port;
+    let Port { listener, tls, connections_max, rules, threads } = port;
     let mut slots = Slots::new(connections_max);
     let mut connections = JoinSet::new();
     if rules.proxy {
         slots.publish_usage();
     }
+    let start = |connections: &mut JoinSet<()>, accepted: Accepted, stop: Stop| {
+        let runtime = accepted.placement.runtime().clone();
+        let tls = tls.as_ref().map(ServerTls::config);
+        connections.spawn_on(connection(accepted, tls, router.clone(), stop, rules), &runtime);
+    };
+
     loop {
         // The gateway reads or refuses a request's body at once, but a worker's outcome may wait.
         if !rules.proxy
@@ -180,16 +202,12 @@ pub(crate) async fn serve_routes(
         let accepted = tokio::select! {
             biased;
             () = stop.requested() => break,
-            accepted = accept(&listener, &mut slots) => accepted,
+            accepted = accept(&listener, &mut slots, &threads) => accepted,
         };
         // Reap finished connection tasks.
         while connections.try_join_next().is_some() {}
         match accepted {
-            Ok((stream, addr, slot)) => {
-                let tls = tls.as_ref().map(ServerTls::config);
-                let (router, stop) = (router.clone(), stop.clone());
-                connections.spawn(connection(stream, addr, tls, router, stop, slot, rules));
-            }
+            Ok(accepted) => start(&mut connections, accepted, stop.clone()),
             // The client went away while it waited in the backlog.
             Err(error) if is_client_error(&error) => {}
             Err(error) => {
@@ -198,50 +216,11 @@ pub(crate) async fn serve_routes(
             }
         }
     }
-    for (stream, addr) in backlog(listener) {
-        let Some(slot) = slots.take() else { break };
-        let tls = tls.as_ref().map(ServerTls::config);
-        connections.spawn(connection(stream, addr, tls, router.clone(), stop.clone(), slot, rules));
+    for accepted in backlog(listener, &mut slots, &threads) {
+        start(&mut connections, accepted, stop.clone());
     }
     let finish = async { while connections.join_next().await.is_some() {} };
     time::timeout(drain, finish).await.is_ok()
-}
-
-/// Waits for a free slot, then accepts a connection.
-async fn accept(
-    listener: &TcpListener,
-    slots: &mut Slots,
-) -> io::Result<(TcpStream, SocketAddr, Slot)> {
-    slots.available().await;
-    let (stream, addr) = listener.accept().await?;
-    let stream = register(stream.into_std()?)?;
-    Ok((stream, canonical(addr), slots.take().expect("a slot was available")))
-}
-
-/// A listener for both families reports an IPv4 client as `::ffff:192.0.2.1`, which would match no
-/// allow list of the upstream.
-fn canonical(mut addr: SocketAddr) -> SocketAddr {
-    addr.set_ip(addr.ip().to_canonical());
-    addr
-}
-
-/// Registers a socket so that its first read waits for the reactor, whose event also reports a FIN.
-///
-/// Tokio reads an accepted socket at once. A busy process could then serve a request from its
-/// backlog, and send a grant, without noticing that the client has left.
-fn register(stream: std::net::TcpStream) -> io::Result<TcpStream> {
-    stream.set_nonblocking(true)?;
-    // Claim responses are small and must not be delayed by Nagle's algorithm.
-    stream.set_nodelay(true)?;
-    TcpStream::from_std(stream)
-}
-
-/// Closes the listener and returns the connections in its backlog, which would otherwise be reset
-/// and lose their requests.
-fn backlog(listener: TcpListener) -> impl Iterator<Item = (TcpStream, SocketAddr)> {
-    let listener = listener.into_std().ok();
-    let taken = std::iter::from_fn(move || listener.as_ref()?.accept().ok()).take(CONNECTIONS_MAX);
-    taken.filter_map(|(stream, addr)| Some((register(stream).ok()?, canonical(addr))))
 }
 
 /// Resolves [`SHUTDOWN_GRACE`] after shutdown is requested.
@@ -250,23 +229,15 @@ async fn stopped(stop: &mut Stop) {
     time::sleep(SHUTDOWN_GRACE).await;
 }
 
-/// Whether the client caused an `accept` error.
-fn is_client_error(error: &io::Error) -> bool {
-    use io::ErrorKind::{ConnectionAborted, ConnectionReset, InvalidInput, NotConnected};
-    // A reset before the options are set shows as an invalid argument on some systems.
-    matches!(error.kind(), ConnectionAborted | ConnectionReset | InvalidInput | NotConnected)
-}
-
 /// Negotiates the protocol and serves one connection.
 async fn connection(
-    stream: TcpStream,
-    address: SocketAddr,
+    accepted: Accepted,
     tls: Option<Arc<ServerConfig>>,
     router: Routes,
     mut stop: Stop,
-    slot: Slot,
     rules: Rules,
 ) {
+    let Accepted { stream, address, slot, placement } = accepted;
     let needs_tls = tls.is_some();
     let negotiated = tokio::select! {
         negotiated = negotiate(stream, address, tls, rules.timeouts) => negotiated,
@@ -283,7 +254,13 @@ async fn connection(
     let stop = slot.close_signal(stop, version);
     match version {
         HttpVersion::Http1 => http1::serve(stream, client, router, stop, rules).await,
-        HttpVersion::Http2 => http2::serve(stream, client, router, stop, rules).await,
+        // One such connection may carry all the traffic, which a single thread could not serve
+        // while it renews leases in time. The set aborts its task if this one is aborted.
+        HttpVersion::Http2 => {
+            let mut task = JoinSet::new();
+            task.spawn_on(http2::serve(stream, client, router, stop, rules), &placement.unpin());
+            task.join_next().await;
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! node. Storage and peers therefore get a fixed reserve, and HTTP connections share the rest.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use tokio::runtime::Handle;
 
 use super::ServerError;
 use super::memory::MemoryPlan;
@@ -16,8 +17,11 @@ const PROCESS_FILES: usize = 32;
 /// Per node: 200 cached record files, 64 for compaction, and 16 for the log and two runtimes.
 const NODE_FILES: usize = 200 + 64 + 16;
 
-/// Per engine thread after the first.
+/// Per pinned thread, and per engine thread after the first.
 const RUNTIME_FILES: usize = 4;
+
+/// Pinned threads only save CPU time, so they may cost one upstream connection in this many.
+const PINNED_PARTS: usize = 50;
 
 /// A node keeps a quarter of its limit above this for full compactions, which open every partly
 /// expired blob file of a shard.
@@ -59,6 +63,8 @@ pub(crate) struct ConnectionLimits {
     pub(crate) clients: usize,
     /// From the gateway to the upstream, including idle ones.
     pub(crate) upstream: usize,
+    /// How many pinned threads the gateway starts.
+    pub(super) pinned_threads: usize,
 }
 
 impl ConnectionLimits {
@@ -78,10 +84,21 @@ impl ConnectionLimits {
         let mut limits = Self::divide(open_files, workload)?;
         limits.api = limits.api.min(memory.connections);
         limits.clients = limits.clients.min(memory.connections);
+        if let Ok(shared) = Handle::try_current() {
+            limits.reserve_pinned_threads(shared.metrics().num_workers());
+        }
 
-        let Self { api, clients, upstream } = limits;
+        let Self { api, clients, upstream, pinned_threads } = limits;
         let executions = limits.executions(memory);
-        tracing::info!(open_files, api, clients, upstream, executions, "connection limits");
+        tracing::info!(
+            open_files,
+            api,
+            clients,
+            upstream,
+            executions,
+            pinned_threads,
+            "connection limits"
+        );
         Ok(limits)
     }
 
@@ -93,6 +110,17 @@ impl ConnectionLimits {
     /// WebSocket tunnels leave a quarter of the client connections to requests.
     pub(super) fn websockets(&self) -> usize {
         self.clients / 4 * 3
+    }
+
+    /// Reserves files for all of `threads` or for none, because fewer would leave cores unused.
+    /// With a single thread, no request can move anyway.
+    fn reserve_pinned_threads(&mut self, threads: usize) {
+        let files = threads * RUNTIME_FILES;
+        if threads > 1 && files <= self.upstream / PINNED_PARTS {
+            self.pinned_threads = threads;
+            self.upstream -= files;
+            self.clients = self.clients.min(self.upstream);
+        }
     }
 
     fn divide(limit: usize, workload: Workload) -> Result<Self, ServerError> {
@@ -119,7 +147,8 @@ impl ConnectionLimits {
         let free = (limit - reserve).saturating_sub(further).max(CONNECTIONS_MIN);
         let (api_listeners, files_per_upstream) = match workload {
             Workload::Node { gateway: false, .. } => {
-                return Ok(Self { api: free.min(CONNECTIONS_MAX), clients: 0, upstream: 0 });
+                let api = free.min(CONNECTIONS_MAX);
+                return Ok(Self { api, clients: 0, upstream: 0, pinned_threads: 0 });
             }
             Workload::Node { gateway: true, .. } | Workload::Gateway => (1, 1),
             // The sample API holds the other end of each upstream connection.
@@ -129,7 +158,8 @@ impl ConnectionLimits {
         let gateway = free - api * api_listeners;
         // Every accepted HTTP/1.1 client can have an upstream connection without waiting.
         let clients = (gateway / (1 + files_per_upstream)).min(CLIENTS_MAX);
-        Ok(Self { api, clients, upstream: (gateway - clients) / files_per_upstream })
+        let upstream = (gateway - clients) / files_per_upstream;
+        Ok(Self { api, clients, upstream, pinned_threads: 0 })
     }
 }
 
@@ -150,8 +180,24 @@ mod tests {
             (1024, Workload::Dev { nodes: 3 }, [11, 33, 34]),
         ] {
             let limits = ConnectionLimits::divide(limit, workload).unwrap();
-            assert_eq!(limits, ConnectionLimits { api, clients, upstream }, "{workload:?}");
+            let expected = ConnectionLimits { api, clients, upstream, pinned_threads: 0 };
+            assert_eq!(limits, expected, "{workload:?}");
         }
         assert!(ConnectionLimits::divide(535, node).is_err());
+    }
+
+    #[test]
+    fn threads_are_pinned_only_if_files_are_plentiful() {
+        for (limit, threads, expected) in [
+            (1024, 2, [0, 360, 360]),
+            (4096, 1, [0, 1512, 1512]),
+            (4096, 4, [4, 1496, 1496]),
+            (4096, 64, [0, 1512, 1512]),
+            (65_536, 64, [64, 16_384, 40_640]),
+        ] {
+            let mut limits = ConnectionLimits::divide(limit, Workload::Gateway).unwrap();
+            limits.reserve_pinned_threads(threads);
+            assert_eq!([limits.pinned_threads, limits.clients, limits.upstream], expected);
+        }
     }
 }

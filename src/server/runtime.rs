@@ -24,7 +24,7 @@ use crate::auth::tenant::Tenants;
 use crate::config::{GatewaySettings, Policy, ProcessOptions};
 use crate::gateway::{self, Gateway, Upstreams};
 use crate::net::listener;
-use crate::net::listener::{Port, Routes};
+use crate::net::listener::{GLOBAL_QUEUE_INTERVAL, PinnedThreads, Port, Routes};
 use crate::net::shutdown::{self, Stop, Stopper};
 use crate::net::tls::ServerFiles;
 use crate::service::backend::Store;
@@ -258,8 +258,10 @@ impl HostedGateway {
         let socket = listener.listener.try_clone();
         let socket =
             socket.map_err(|error| ServerError::Message(format!("cannot listen: {error}")))?;
-        let listener =
-            port(listener, limits.clients)?.proxy(context.options.gateway.client_timeouts);
+        let threads = PinnedThreads::start(limits.pinned_threads).map_err(runtime_failed)?;
+        let listener = port(listener, limits.clients)?
+            .proxy(context.options.gateway.client_timeouts)
+            .pin_to(threads);
         let backend = context.backend(client.clone());
         let reloadable = ReloadableRouter::new(gateway::without_policy(&backend));
         let (options, clock) = (&context.options.gateway, backend.boot_clock());
@@ -481,13 +483,11 @@ async fn run_node(
     namings.abort();
 }
 
-/// Builds the runtime for the API, the gateway and everything else outside the nodes.
+/// Builds the shared runtime, for everything outside the nodes and the [`PinnedThreads`].
 pub(crate) fn http_runtime(threads: usize) -> Result<Runtime, ServerError> {
     Builder::new_multi_thread()
         .worker_threads(threads)
-        // A shard's reply wakes its task through the global queue. By default, dozens of new
-        // requests would be read for each reply, which starves admitted requests under overload.
-        .global_queue_interval(2)
+        .global_queue_interval(GLOBAL_QUEUE_INTERVAL)
         .thread_name("http")
         .enable_all()
         .build()

@@ -16,6 +16,7 @@ use axum::body::Body;
 use http::header::{CONNECTION, HOST, TE};
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use thiserror::Error;
+use tokio::runtime::{self, Handle};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -42,6 +43,10 @@ const IDLE_MAX: usize = 2048;
 
 /// How many of the newest idle connections [`Pool::remove_closed`] checks.
 const CHECKED_MAX: usize = 256;
+
+/// For how long an idle connection of the request's own runtime is preferred to a newer one. No
+/// server's keep-alive timeout is this short.
+const LOCAL_IDLE_MAX: Duration = Duration::from_millis(20);
 
 /// How long to wait for a pooled connection to be ready. Only a closing connection is not.
 const READY_WAIT: Duration = Duration::from_millis(100);
@@ -71,6 +76,7 @@ struct IdleList {
 
 struct Idle {
     connection: Connection,
+    since: Instant,
     expires: Instant,
 }
 
@@ -79,6 +85,8 @@ pub(crate) struct Connection {
     pub(super) sender: Sender,
     pub(super) replica: Arc<Replica>,
     watch: Arc<SendGuard>,
+    /// The runtime that reads and writes its socket.
+    runtime: runtime::Id,
     /// The server's address, unless a handshake has shown that the server serves the connection.
     unverified_peer: Option<SocketAddr>,
     /// The connection before this one in the accept queue, while the request must wait for it.
@@ -235,6 +243,7 @@ impl Pool {
             sender,
             replica: Arc::clone(replica),
             watch,
+            runtime: Handle::current().id(),
             unverified_peer,
             probe: None,
             pooled: false,
@@ -284,15 +293,26 @@ impl Pool {
         self.idle().entries.len()
     }
 
-    /// Takes the most recently used connection, which is the least likely to be stale.
+    /// Takes the most recently used connection, which is the least likely to be stale. Among those
+    /// that have only just become idle, it prefers one that needs no other thread.
+    ///
+    /// Any thread may take any connection. Otherwise, one would open a connection that a server
+    /// with few workers cannot accept until it has closed another thread's idle one.
     fn take_idle(&self, replica: &Arc<Replica>, version: Version) -> Option<Connection> {
+        let runtime = Handle::current().id();
         let (mut idle, now) = (self.idle(), Instant::now());
-        let fits = |Idle { connection, expires }: &Idle| {
+        let fits = |Idle { connection, expires, .. }: &Idle| {
             Arc::ptr_eq(&connection.replica, replica)
                 && connection.sender.version() == version
                 && now < *expires
         };
-        let index = idle.entries.iter().rposition(fits)?;
+
+        let newest_first = idle.entries.iter().enumerate().rev();
+        let mut fitting = newest_first.clone().filter(|(_, idle)| fits(idle));
+        let local = newest_first
+            .take_while(|(_, idle)| now - idle.since < LOCAL_IDLE_MAX)
+            .find(|(_, idle)| idle.connection.runtime == runtime && fits(idle));
+        let (index, _) = local.or_else(|| fitting.next())?;
         idle.entries.remove(index).map(|idle| idle.connection)
     }
 
@@ -305,9 +325,10 @@ impl Pool {
         if idle.entries.len() >= IDLE_MAX {
             idle.entries.pop_front();
         }
-        let idle_until = Instant::now() + connection.keep_alive;
+        let since = Instant::now();
+        let idle_until = since + connection.keep_alive;
         let expires = connection.reuse_until.map_or(idle_until, |until| until.min(idle_until));
-        idle.entries.push_back(Idle { expires, connection });
+        idle.entries.push_back(Idle { connection, since, expires });
         if !std::mem::replace(&mut idle.swept, true) {
             tokio::spawn(sweep(Arc::downgrade(self)));
         }

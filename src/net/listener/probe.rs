@@ -110,7 +110,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
-    use super::super::{Client, Rules, Slots, accept, http1};
+    use super::super::{Accepted, Client, Rules, Slots, accept, http1};
     use super::*;
     use crate::net::shutdown::channel;
 
@@ -128,7 +128,8 @@ mod tests {
             seen.store(true, Ordering::Relaxed);
             "grant"
         };
-        let (stream, address, _slot) = accept(&listener, &mut Slots::new(1)).await.unwrap();
+        let Accepted { stream, address, .. } =
+            accept(&listener, &mut Slots::new(1), &Default::default()).await.unwrap();
         let known = Client { address, secure: false, names: Arc::default() };
         let (router, (_stopper, stop)) = (Router::new().route("/", get(handler)), channel());
         http1::serve(stream, known, router.into(), stop, Rules::default()).await;

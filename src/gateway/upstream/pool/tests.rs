@@ -45,6 +45,27 @@ async fn a_connection_serves_one_request_after_another() {
 }
 
 #[tokio::test]
+async fn connection_of_the_same_runtime_is_preferred_only_while_it_is_fresh() {
+    let stub = Stub::responding(OK).await;
+    let upstream = upstream(&stub);
+    let other = runtime::Builder::new_current_thread().build().unwrap();
+    let (own, foreign) = (Handle::current().id(), other.handle().id());
+    other.shutdown_background();
+    let mut pair = [upstream.connection().await.unwrap(), upstream.connection().await.unwrap()];
+    let replica = Arc::clone(&pair[0].replica);
+
+    tokio::time::pause();
+    for (pause, expected) in [(Duration::ZERO, [own, foreign]), (LOCAL_IDLE_MAX, [foreign, own])] {
+        for (connection, runtime) in pair.into_iter().zip([own, foreign]) {
+            tokio::time::advance(pause).await;
+            upstream.pool.check_in(Connection { runtime, keep_alive: TIMEOUT, ..connection });
+        }
+        pair = [(); 2].map(|()| upstream.pool.take_idle(&replica, Version::HTTP_11).unwrap());
+        assert_eq!(pair.each_ref().map(|connection| connection.runtime), expected);
+    }
+}
+
+#[tokio::test]
 async fn partly_read_response_closes_its_connection() {
     let stub = Stub::responding("HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nab").await;
     let upstream = upstream(&stub);
