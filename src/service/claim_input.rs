@@ -154,11 +154,9 @@ impl ClaimInput {
 
     /// Whether the stored request came with another credential.
     pub(crate) fn is_other_caller(&self, stored: &RequestDigest) -> bool {
-        let is_bound_to =
-            |caller: &[u8]| stored.fingerprint.digest.starts_with(&caller[..CALLER_TAG_BYTES]);
         match self.caller {
-            Some(caller) => !is_bound_to(&caller),
-            None => is_bound_to(&Sha256::digest(ANONYMOUS_CREDENTIAL)),
+            Some(caller) => !has_caller_tag(stored, &caller),
+            None => is_bound_to(stored, ANONYMOUS_CREDENTIAL),
         }
     }
 
@@ -338,6 +336,15 @@ impl ClaimInput {
             }
         }
     }
+}
+
+/// Whether a stored request was [bound to](ClaimInput::bound_to) `credential`.
+pub(super) fn is_bound_to(stored: &RequestDigest, credential: &str) -> bool {
+    has_caller_tag(stored, &Sha256::digest(credential))
+}
+
+fn has_caller_tag(stored: &RequestDigest, caller: &[u8]) -> bool {
+    stored.fingerprint.digest.starts_with(&caller[..CALLER_TAG_BYTES])
 }
 
 /// Refuses a key that another credential has used. Only the operator can cure that.

@@ -12,7 +12,7 @@ use super::readings::{Reading, readings};
 use super::record::{NamedRecord, RequestKey, Subject};
 use crate::auth::tenant::Identity;
 use crate::config::naming::NamingEnd;
-use crate::config::{Mode, OperationSettings, Policy, Route};
+use crate::config::{Mode, OperationSettings, Policy, Route, RouteMatch};
 use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::claim_input::{ClaimContent, HttpRequest};
@@ -37,6 +37,9 @@ pub(super) struct Candidate {
     /// Whether the API key may have got its owner only after that naming had ended. The record may
     /// then be that of the owner's previous key.
     pub(super) predates_owner: bool,
+    /// Whether it takes the API key for a passthrough credential, as before the key was listed,
+    /// while the key's later owner has the same name for the request.
+    pub(super) shares_name_with_owner: bool,
     /// Whether it was named through a revoked API key.
     pub(super) is_revoked: bool,
 }
@@ -56,6 +59,7 @@ impl Candidate {
             is_of_catch_all: false,
             ends,
             predates_owner: false,
+            shares_name_with_owner: false,
             is_revoked: false,
         }
     }
@@ -136,12 +140,31 @@ pub(super) async fn candidates(
                     ends: *ends,
                     predates_owner:
                         identities.iter().any(|it| (ends[0]..identity.end).contains(&it.end)),
+                    shares_name_with_owner: shares_name_with_owner(
+                        identity,
+                        &identities,
+                        key,
+                        route,
+                    ),
                     is_revoked: identity.is_revoked,
                 }));
             }
         }
     }
     Ok(merged(candidates))
+}
+
+fn shares_name_with_owner(
+    identity: &FormerIdentity,
+    identities: &[FormerIdentity],
+    key: &RequestKey,
+    route: &RouteMatch<'_>,
+) -> bool {
+    let mut later = identities.iter().filter(|it| it.end > identity.end && !it.is_revoked);
+    later.any(|owner| {
+        let [own, of_owner] = [identity, owner].map(|it| key.record(route, &it.caller, None));
+        own.is_bound && !of_owner.is_bound && own.name == of_owner.name
+    })
 }
 
 /// Saves the lookups of other paths that lead to the same record.

@@ -13,7 +13,7 @@ use crate::auth::tenant::unauthenticated;
 use crate::config::{Mode, Route, sub_account_of};
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
-use crate::service::claim_input::HttpRequest;
+use crate::service::claim_input::{HttpRequest, is_bound_to};
 use crate::service::details::{Details, is_exact};
 
 /// The outer error fails the request. The inner one is the active policy's rejection, which stands
@@ -43,7 +43,8 @@ impl Search<'_> {
         let (hits, floor) = self.look_up(&others).await?;
         let mut found = Vec::new();
         for hit in hits {
-            if !self.is_of_other_route(&hit, &subject).await? {
+            if !self.is_of_other_route(&hit, &subject).await? && !self.yields_to_owner(&hit).await?
+            {
                 found.push(hit);
             }
         }
@@ -122,6 +123,18 @@ impl Search<'_> {
             // The fingerprint of an HTTP request covers its path, but that of a worker's does not.
             _ => subject.request().is_none(),
         })
+    }
+
+    /// Whether a new API key has found a record that it did not start as a passthrough credential.
+    /// The record may be that of its owner's previous key, which only the owner's request matches.
+    async fn yields_to_owner(&self, (found, set, _): &Hit<'_>) -> Result<bool, Problem> {
+        if !found.shares_name_with_owner {
+            return Ok(false);
+        }
+        let name = self.name_in(&found.record, set.as_deref());
+        let stored = self.store.under_policy(&found.policy).read(&name, self.deadline).await?;
+        let stored = stored.record.as_ref().and_then(Record::occupant);
+        Ok(stored.is_some_and(|it| !is_bound_to(&it.print, &found.record.identity.credential)))
     }
 
     /// Whether the record's own policy would have kept its callers apart, had it known the spelling

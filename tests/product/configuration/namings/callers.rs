@@ -4,6 +4,7 @@ use http::Method;
 use serde_json::json;
 
 use super::{apply, call, listed, start, with};
+use crate::access::encryption::KEY_ID;
 use crate::support::cluster::Cluster;
 use crate::support::http::{HttpResponse, send};
 use crate::support::policy::{api_key, digest, policy};
@@ -64,6 +65,36 @@ fn digests_of_one_credential_share_its_keys() {
         apply(&cluster, &before.replace(&old, &format!("[{old}, '{}']", digest("new")))).await;
         for secret in [&api_key("a"), "new"] {
             assert!(post(&cluster, secret, &[]).await.is_replay());
+        }
+    });
+}
+
+#[test]
+fn rotated_api_key_replays_only_its_own_records_in_a_tenant_with_passthrough() {
+    run(async {
+        let before = with("[auth.passthrough]\ntenant = 'a'\ncredentials = 'rotating'\n");
+        let renamed = format!("{before}[encryption]\ndigest_key = '{KEY_ID}'\n");
+        let old = api_key("a");
+        let old_only = format!("\"{}\"", digest(&old));
+        let new_only = format!("'{}'", digest("new"));
+        let both = format!("[{old_only}, {new_only}]");
+
+        for (sender, is_replayed) in [(&*old, true), ("new", true), ("stranger", false)] {
+            for rules in [&before, &renamed] {
+                let upstream = Upstream::start().await;
+                let cluster = start(1, &before, &upstream).await;
+                assert_eq!(post(&cluster, sender, &[]).await.status, 201);
+                apply(&cluster, rules).await;
+
+                for digests in [&both, &new_only] {
+                    apply(&cluster, &rules.replace(&old_only, digests)).await;
+                    let retry = post(&cluster, "new", &[]).await;
+                    assert_eq!(retry.is_replay(), is_replayed, "{sender}: {retry:?}");
+                    assert_eq!(post(&cluster, "other", &[]).await.code(), "key-reused");
+                }
+                assert!(!post(&cluster, &old, &[]).await.is_replay());
+                assert_eq!(upstream.ledger().len(), 1);
+            }
         }
     });
 }
