@@ -56,12 +56,16 @@ async def measure(options: Namespace, variant: str, backup: str | None) -> bool:
         lags = await cluster.metric("backup_lag_seconds")
 
     served = sum(count for status, count in responses.items() if status in (200, 201))
-    failed = sum(responses.values()) - served
+    failed = [
+        f"{count} with status {status}"
+        for status, count in responses.items()
+        if status not in (200, 201)
+    ]
     is_met = peak < options.mebibytes * MIB and not failed
     table.row(
         variant,
         f"{served / options.seconds:.0f}",
-        failed,
+        ", ".join(failed) or 0,
         f"{peak // MIB} MiB",
         f"{max(lags):.1f} s" if backup else "",
         "met" if is_met else "MISSED",

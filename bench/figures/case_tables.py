@@ -125,6 +125,9 @@ TABLES: dict[str, Callable[[], list[Row]]] = {
     **{table.__name__: table for table in (incidents, refusals, crowds, flow, deployments)},
     **{name: partial(saved.rows, name) for name in ("week", "footprint", "overhead")},
     **{name: columns(name, "Measurement", "Result") for name in ("cost", "stored-requests")},
+    "backup-memory": columns(
+        "backup-memory", "Variant", "Keys a second", "Failures", "Peak memory"
+    ),
     "balancers": balancers,
     "scale": columns("scale", "Nodes", "Claims a second", "÷ 3 nodes"),
     "memory": columns(

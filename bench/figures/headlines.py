@@ -61,16 +61,20 @@ def _listed(items: list[str]) -> str:
 
 
 def _throughput() -> str:
-    def ratios(server: str) -> list[str]:
-        return [suite_tables.against(server, peer).split()[0] for peer in suite_tables.PEERS]
-
     peers = [
-        f"{ratio} times that of {title}"
-        for ratio, title in zip(ratios("oncegate"), suite_tables.PEERS.values(), strict=True)
+        f"{suite_tables.against('oncegate', peer).split()[0]} times that of {title}"
+        for peer, title in suite_tables.PEERS.items()
     ]
-    text = f"On three nodes, the release build's throughput is {_listed(peers)}."
+    text = (
+        "On three nodes, the binary of `cargo build --release` claims and completes keys at a rate "
+        f"of {_listed(peers)}."
+    )
     if "baseline" in suite_tables.builds_in("stores"):
-        text += f" The tuned build of the packages reaches {_listed(ratios('baseline'))}."
+        gain = suite_tables.against("baseline", "oncegate").split()[0]
+        text += (
+            f" The packages have a [tuned build](docs/benchmarks.md#build), which is {gain} times "
+            "as fast."
+        )
     return text
 
 
@@ -98,7 +102,8 @@ def _incidents() -> str:
         f"In {len(events)} incidents with real servers, such as crashes and restarts, nginx had "
         f"{charges[0]} double charges and {failed[0]} failed clients. With keys alone, oncegate "
         f"had {charges[1]} double charges and {failed[1]} failed clients, and left {keys[1]} keys "
-        "for an operator."
+        f"for an operator. With a journal and `resume`, those counts were {charges[2]}, "
+        f"{failed[2]} and {keys[2]}."
     )
 
 

@@ -42,6 +42,7 @@ MEASUREMENTS = {
     "scale": Measurement("scale --runs 2 --seconds 8"),
     "overhead": Measurement("overhead --runs 3 --seconds 3"),
     "memory": Measurement("memory", each("--rows {}", "medium large small")),
+    "backup-memory": Measurement("backup-memory"),
     "crowds": Measurement("crowds", each("--rows {}", CROWDS)),
     "refusals": Measurement(
         "refusals --seeds 5", tuple(f"--first {seed}" for seed in range(1, 201, 5)), jobs=6
