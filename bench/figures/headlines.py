@@ -72,7 +72,7 @@ def _throughput() -> str:
     if "baseline" in suite_tables.builds_in("stores"):
         gain = suite_tables.against("baseline", "oncegate").split()[0]
         text += (
-            f" The packages have a [tuned build](docs/benchmarks.md#build), which is {gain} times "
+            f" The packages have a [tuned build](docs/benchmarks.md), which is {gain} times "
             "as fast."
         )
     return text
