@@ -258,7 +258,7 @@ async fn connection(
         // while it renews leases in time. The set aborts its task if this one is aborted.
         HttpVersion::Http2 => {
             let mut task = JoinSet::new();
-            task.spawn_on(http2::serve(stream, client, router, stop, rules), &placement.unpin());
+            task.spawn_on(http2::serve(stream, client, router, stop, rules), placement.shared());
             task.join_next().await;
         }
     }

@@ -49,9 +49,9 @@ impl Placement {
         self.pinned.as_deref().unwrap_or(&self.shared)
     }
 
-    /// Gives up the thread, and returns the listener's runtime.
-    pub(super) fn unpin(self) -> Handle {
-        self.shared
+    /// The listener's runtime. Even if a connection is served there, its thread polls its socket.
+    pub(super) fn shared(&self) -> &Handle {
+        &self.shared
     }
 }
 

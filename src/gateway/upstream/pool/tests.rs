@@ -49,7 +49,8 @@ async fn connection_of_the_same_runtime_is_preferred_only_while_it_is_fresh() {
     let stub = Stub::responding(OK).await;
     let upstream = upstream(&stub);
     let other = runtime::Builder::new_current_thread().build().unwrap();
-    let (own, foreign) = (Handle::current().id(), other.handle().id());
+    let own = Handle::current().id();
+    let foreign = other.handle().id();
     other.shutdown_background();
     let mut pair = [upstream.connection().await.unwrap(), upstream.connection().await.unwrap()];
     let replica = Arc::clone(&pair[0].replica);

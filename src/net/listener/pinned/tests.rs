@@ -20,9 +20,13 @@ fn current_runtime() -> String {
 
 /// A listener with two threads, whose handler names the runtime of a task that it spawns.
 async fn listen() -> (SocketAddr, Stopper) {
+    listen_on(PinnedThreads::start(2).unwrap()).await
+}
+
+async fn listen_on(threads: PinnedThreads) -> (SocketAddr, Stopper) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let port = Port::from(listener).pin_to(PinnedThreads::start(2).unwrap());
+    let port = Port::from(listener).pin_to(threads);
     let handler = async || tokio::spawn(async { current_runtime() }).await.unwrap();
     let (stopper, stop) = channel();
     tokio::spawn(serve(port, Router::new().route("/", get(handler)), stop, TIMEOUT));
@@ -58,8 +62,10 @@ async fn http1_connections_are_spread_and_keep_their_threads() {
 }
 
 #[tokio::test]
-async fn http2_streams_run_on_the_shared_runtime() {
-    let (address, _stopper) = listen().await;
+async fn http2_streams_run_on_the_shared_runtime_and_their_socket_still_counts() {
+    let threads = PinnedThreads::start(2).unwrap();
+    let second_thread = threads.runtimes[1].id().to_string();
+    let (address, _stopper) = listen_on(threads).await;
     let stream = TcpStream::connect(address).await.unwrap();
     let (mut sender, connection) = h2::client::handshake(stream).await.unwrap();
     tokio::spawn(connection);
@@ -68,6 +74,7 @@ async fn http2_streams_run_on_the_shared_runtime() {
     let (response, _) = sender.send_request(request, true).unwrap();
     let body = response.await.unwrap().body_mut().data().await.unwrap().unwrap();
     assert_eq!(body, current_runtime());
+    assert_eq!(runtime_of(&mut connect(address).await).await, second_thread);
 }
 
 #[tokio::test]
