@@ -124,7 +124,10 @@ def deployments() -> list[Row]:
 TABLES: dict[str, Callable[[], list[Row]]] = {
     **{table.__name__: table for table in (incidents, refusals, crowds, flow, deployments)},
     **{name: partial(saved.rows, name) for name in ("week", "footprint", "overhead")},
-    **{name: columns(name, "Measurement", "Result") for name in ("cost", "stored-requests")},
+    **{
+        name: columns(name, "Measurement", "Result")
+        for name in ("cost", "large-shard", "stored-requests")
+    },
     "backup-memory": columns(
         "backup-memory", "Variant", "Keys a second", "Failures", "Peak memory"
     ),

@@ -38,6 +38,7 @@ MEASUREMENTS = {
         "counters --servers oncegate+gateway+nodes=1 --cases protected:32 --runs 1", is_suite=True
     ),
     "week": Measurement("week --seconds 20"),
+    "large-shard": Measurement("large-shard"),
     "footprint": Measurement("footprint"),
     "scale": Measurement("scale --runs 2 --seconds 8"),
     "overhead": Measurement("overhead --runs 3 --seconds 3"),
