@@ -33,6 +33,7 @@ fn another_rotating_credential_gets_no_response_of_a_lost_request() {
         assert_eq!(settled(&cluster, &stranger).await.code(), "outcome-indeterminate");
         let record = &get(&cluster, "records?key=paid").await["records"][0];
         assert_eq!(record["next"]["actor"], "operator", "{record}");
+        assert!(record["next"]["advice"].as_str().unwrap().contains("import it"), "{record}");
         assert_eq!(settled(&cluster, &Order::new("new").tenant("bob")).await.status, 201);
 
         let end = format!("cluster end-quarantine --force --reason done --api {}", cluster.api(0));
