@@ -2,9 +2,9 @@
 
 A single node has one shard, so no other replica can hide a stall. It gets --mebibytes of lasting
 responses, mixed with a few of a second tenant. Erasing that tenant then rewrites every file, which
-is the longest full compaction. Expiry alone seldom starts one, because leveled compactions free
-most of its space. Meanwhile, keys arrive at --rate and expire. The run needs three times the
-shard's size on the disk.
+is the longest full compaction. Keys that soon expire may never start one, because leveled
+compactions free their space. Such keys arrive at --rate during the erasure. The run needs three
+times the shard's size on the disk.
 """
 
 import asyncio
