@@ -44,6 +44,10 @@ pub(crate) trait Files: Send + 'static {
     ///
     /// Fails if a file is unreadable or invalid.
     fn read(&self) -> Result<Self::Value, Self::Error>;
+
+    /// Logs a value that is now in use. An operator may act on that line at once, so [`Self::read`]
+    /// must not write it.
+    fn announce(&self, _value: &Self::Value) {}
 }
 
 /// The latest valid contents of a set of files. Dropping it stops the polling thread.
@@ -99,6 +103,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
     }
 
     fn watch<F: Files<Value = T>>(poller: Poller<F>, value: Arc<T>) -> Self {
+        poller.files.announce(&value);
         let (publish, published) = watch::channel(SharedValue { value, looks: 0 });
         let (demand, demanded) = sync_channel(1);
         let run = move || run(poller, &demanded, &publish);
@@ -197,15 +202,16 @@ fn run<F: Files>(
             Err(RecvTimeoutError::Disconnected) => return,
         };
         let update = poller.poll(demanded);
-        if update.is_some() {
-            tracing::info!(files = poller.names(), "reloaded {}", F::LABEL);
-        }
         publish.send_modify(|published| {
             published.looks += 1;
-            if let Some(value) = update {
-                published.value = value;
+            if let Some(value) = &update {
+                published.value = Arc::clone(value);
             }
         });
+        if let Some(value) = update {
+            poller.files.announce(&value);
+            tracing::info!(files = poller.names(), "reloaded {}", F::LABEL);
+        }
     }
 }
 

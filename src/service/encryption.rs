@@ -71,10 +71,12 @@ impl Files for EncryptionSettings {
     }
 
     fn read(&self) -> Result<Keyring, String> {
-        let keys = Keyring::read(&self.key_file)
-            .map_err(|error| format!("{}: {error}", self.key_file.display()))?;
+        Keyring::read(&self.key_file)
+            .map_err(|error| format!("{}: {error}", self.key_file.display()))
+    }
+
+    fn announce(&self, keys: &Keyring) {
         tracing::info!(key_ids = keys.ids().join(","), "encryption keys loaded");
-        Ok(keys)
     }
 }
 

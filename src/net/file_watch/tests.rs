@@ -77,6 +77,28 @@ async fn a_change_of_any_file_is_seen() {
     until(&numbers, 30).await;
 }
 
+#[test]
+fn a_reload_is_logged_only_once_its_value_is_in_use() {
+    let folder = Folder::with(["1", "2"]);
+    let (publish, published) = watch::channel(SharedValue { value: Arc::new(0), looks: 0 });
+    let (demand, demanded) = sync_channel(1);
+    demand.send(()).unwrap();
+    drop(demand);
+
+    let (note, in_use) = sync_channel(8);
+    let log = tracing_subscriber::fmt().with_writer(move || {
+        note.try_send(*published.borrow().value).unwrap();
+        io::sink()
+    });
+    // With one dispatcher, a test on another thread would disable the line for this one too.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    tracing::subscriber::with_default(log.finish(), || {
+        run(Poller::of(folder.numbers()), &demanded, &publish);
+    });
+
+    assert_eq!(Vec::from_iter(in_use.try_iter()), [3]);
+}
+
 #[tokio::test]
 async fn broken_or_missing_files_keep_the_previous_value() {
     let folder = Folder::with(["1", "2"]);
