@@ -69,6 +69,7 @@ mod replicas;
 mod resolve;
 mod resources;
 mod safe_to_stop;
+mod sender;
 mod shard_sets;
 mod stats;
 mod steer;

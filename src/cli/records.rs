@@ -27,6 +27,7 @@ use crate::api::responses::{
 };
 use crate::cli::response::decode;
 use crate::net::text_file;
+use crate::telemetry::text::printable;
 
 /// The read limit for a response file in bytes. It exceeds the API's body limit.
 const RESPONSE_MAX: usize = 4 << 20;
@@ -289,7 +290,10 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
         }
     }
     let reply = args.api.post("/v1/admin/records/resolve", body)?;
-    let ResolveResponse { state, fence, stays_queued, next, .. } = decode(&reply)?;
+    let ResolveResponse { state, fence, stays_queued, next, warning, .. } = decode(&reply)?;
+    if let Some(warning) = warning {
+        eprintln!("warning: {}", printable(&warning));
+    }
     match state {
         _ if args.api.json => println!("{reply}"),
         "pending_approval" if args.dry_run => {
@@ -320,7 +324,7 @@ fn look_up(args: &LookupArgs) -> Result<(), CliError> {
     let LookupVerdict { result, error } = decode(&response)?;
     match error {
         _ if args.api.json => println!("{response}"),
-        Some(error) => println!("{result}: {}", crate::telemetry::text::printable(&error)),
+        Some(error) => println!("{result}: {}", printable(&error)),
         None => println!("{result}"),
     }
     Ok(())

@@ -27,7 +27,7 @@ use super::progress::{ProgressView, progress};
 use super::record_filter::{Bounds, LIST_MAX, ListQuery};
 use super::record_search::{Page, Search, first_match, needles, of_only_caller};
 use super::timeline::{AttemptRun, AttemptView, runs, timeline};
-use super::{RecordSelector, Target, id, named, recent_records};
+use super::{RecordSelector, Target, id, named, recent_records, sender};
 use crate::api::Api;
 use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::outcome::rendered;
@@ -68,6 +68,9 @@ pub(crate) struct Item<'a> {
     /// Who acts next. Absent once the request has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next: Option<NextView>,
+    /// Set on a held key that strangers share. Its sender may not be the lost request's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    sender_unproven: bool,
     /// The key's attempts, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     timeline: Vec<AttemptView>,
@@ -433,6 +436,10 @@ fn item<'a>(
     let has_journal = matches!(record, Record::Live(it) if it.journal.is_some());
     let is_collapsed = progress.is_some() || (has_journal && timeline.len() > 1);
     let mut shown_next = next.and_then(|next| NextView::of(next, record));
+    let sender_unproven = sender::is_unproven(&api.policy, settings, &target.scope, record);
+    if let Some(next) = shown_next.as_mut().filter(|_| sender_unproven) {
+        next.advice = format!("{} {}", sender::ADVICE, next.advice);
+    }
     let client = api.backend.client();
     if let Some(holder) = client.and_then(|it| Holder::of(it, &target.name, record, now)) {
         if let Some(next) =
@@ -453,6 +460,7 @@ fn item<'a>(
         record,
         details,
         next: shown_next,
+        sender_unproven,
         attempt_runs: if is_collapsed { runs(&timeline) } else { Vec::new() },
         progress,
         timeline,

@@ -21,7 +21,7 @@ use utoipa::ToSchema;
 
 use super::approval::{ApprovalAction, ApprovalState, Proposal, Review};
 use super::next::NextView;
-use super::{Call, RecordSelector, Target, reason_of};
+use super::{Call, RecordSelector, Target, reason_of, sender};
 use crate::api::Api;
 use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::body::ResponseBody;
@@ -79,6 +79,9 @@ pub(crate) struct ResolveResponse<'a> {
     /// Who acts next, unless the request has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next: Option<NextView>,
+    /// Set if the completion may give the response to a stranger.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) warning: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
 }
@@ -125,6 +128,7 @@ pub(in crate::api) async fn resolve(
         None if abandon => Ending::Abandonment,
         None => Ending::Release,
     };
+    let completes = response.is_some() && !corrects;
     let handover = handover(&api.backend, &call, &target, ending, new_key).await?;
     let stays_queued = handover == Handover::Queued;
     if let Some(action) = action {
@@ -138,6 +142,8 @@ pub(in crate::api) async fn resolve(
             Review::Pending(response) => return Ok(response),
         }
     }
+    let sender_unproven = completes && sender::find_unproven(&api.backend, &call, &target).await?;
+    let warning = sender_unproven.then(|| sender::WARNING.to_owned());
     let decision = AdminDecision { verdict, corrects, reason: &reason, force, handover };
     let (state, seen) = (decision.word(), Fence::from_number(fence));
     let next = match stays_queued {
@@ -148,10 +154,18 @@ pub(in crate::api) async fn resolve(
     };
     if dry_run {
         rehearse(&api, &call, &decision.command(&call, &target, seen)).await?;
-        return Ok(rendered(&ResolveResponse { state, fence, stays_queued, next, dry_run }));
+        return Ok(rendered(&ResolveResponse {
+            state,
+            fence,
+            stays_queued,
+            next,
+            warning,
+            dry_run,
+        }));
     }
     let entry = call.record_entry(&api.backend, &target, "record.resolve", &reason).await?;
     let entry = entry.detail("abandon", abandon.then_some(true));
+    let entry = entry.detail("sender_unproven", sender_unproven.then_some(true));
     call.audit(decision.describe(entry, fence).detail("requested_by", requested_by)).await?;
     let resolved = decision.apply_decision(&api, &call, &target, seen).await?;
     tracing::info!(
@@ -170,6 +184,7 @@ pub(in crate::api) async fn resolve(
         fence: resolved.as_number(),
         stays_queued,
         next,
+        warning,
         dry_run,
     }))
 }

@@ -15,6 +15,7 @@ type AdminRecord = RecordIdentity & RecordView & DetailsView & {
   progress?: ProgressView | null;
   reconciler?: ReconcilerView | null;
   releasable_at?: string | null;
+  sender_unproven?: boolean;
   timeline?: Array<AttemptView>;
 };
 

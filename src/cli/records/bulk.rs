@@ -48,7 +48,7 @@ struct Summary<'a> {
 }
 
 enum RowOutcome {
-    Completed,
+    Completed { warning: Option<String> },
     Released(Option<NextView>),
     Corrected,
     Forgotten,
@@ -99,7 +99,12 @@ async fn send_all<'a>(
         })?;
         let mut summary = summary.borrow_mut();
         match outcome {
-            RowOutcome::Completed => summary.completed += 1,
+            RowOutcome::Completed { warning } => {
+                summary.completed += 1;
+                if let Some(warning) = warning {
+                    eprintln!("line {}: warning: {}", row.line, printable(&warning));
+                }
+            }
             RowOutcome::Released(next) => {
                 summary.released += 1;
                 summary.leaves_key_blocked |= next.as_ref().is_some_and(NextView::needs_operator);
@@ -125,11 +130,12 @@ async fn send(session: &mut Session<'_>, row: &Decision) -> Result<RowOutcome, S
     let Refusal { code, detail, other_tenant } = Refusal::of(&response);
     let problem = format!("refused ({}, {code}): {detail}", status.as_u16());
     let state = decode::<StateResponse<'_>>(&response).map(|it| it.state).unwrap_or_default();
+    let resolved = || decode::<ResolveResponse<'_>>(&response).ok();
     Ok(match status.as_u16() {
-        200 if state == "completed" => RowOutcome::Completed,
-        200 if state == "released" => RowOutcome::Released(
-            decode::<ResolveResponse<'_>>(&response).ok().and_then(|released| released.next),
-        ),
+        200 if state == "completed" => {
+            RowOutcome::Completed { warning: resolved().and_then(|it| it.warning) }
+        }
+        200 if state == "released" => RowOutcome::Released(resolved().and_then(|it| it.next)),
         200 if state == "corrected" => RowOutcome::Corrected,
         200 if state == FORGOTTEN => RowOutcome::Forgotten,
         404 if row.verdict.as_deref() == Some(FORGOTTEN) => RowOutcome::Unmatched,

@@ -189,10 +189,7 @@ impl LookupRule {
     /// Whether only a record's fingerprint tells the callers of `scope` apart. Without the record,
     /// nothing shows which of them sent the request that a lookup finds.
     pub(crate) fn is_shared_by_strangers(&self, scope: &Scope) -> bool {
-        match &scope.credential {
-            Some(credential) => credential == ROTATING_CREDENTIAL,
-            None => self.open_tenants.contains(&scope.tenant),
-        }
+        is_open(scope, &self.open_tenants)
     }
 
     /// Whether the lookup selects the key in some form, rather than only other request values.
@@ -253,6 +250,22 @@ pub(super) fn strangers_share_keys(policy: &Policy, operation: &OperationSetting
     let has_guests =
         operation.isolate != Isolate::Credential && !open_tenants(policy, operation).is_empty();
     has_rotating || has_guests
+}
+
+/// Like [`LookupRule::is_shared_by_strangers`], for an operation that may have no lookup.
+pub(crate) fn is_shared_by_strangers(
+    policy: &Policy,
+    operation: &OperationSettings,
+    scope: &Scope,
+) -> bool {
+    is_open(scope, &open_tenants(policy, operation))
+}
+
+fn is_open(scope: &Scope, open_tenants: &BTreeSet<String>) -> bool {
+    match &scope.credential {
+        Some(credential) => credential == ROTATING_CREDENTIAL,
+        None => open_tenants.contains(&scope.tenant),
+    }
 }
 
 /// The tenant of rotating credentials, and that of anonymous callers if verified ones share it.

@@ -44,9 +44,7 @@ pub(crate) fn advice(reason: Reason, generation: &Generation) -> &'static str {
         }
         Reason::Quarantined => {
             "The lost cluster may have executed the request after its backup. Check upstream and \
-             resolve the record, or finish the restore. If guests or rotating credentials can send \
-             this key, import it instead of completing it: a completed response goes to whoever \
-             sent the key first after the restore."
+             resolve the record, or finish the restore."
         }
         Reason::Paused => {
             "No attempt starts until you resume the request, or decide one of its open steps."

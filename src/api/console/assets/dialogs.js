@@ -116,6 +116,7 @@ async function complete(records) {
           "The remaining steps will not run. Close the journal in the application first, so " +
             "that a handler that is still running starts none.",
         ),
+      senderAcknowledgement(records),
       h(
         "div.response-head",
         {},
@@ -142,6 +143,36 @@ async function complete(records) {
     ],
     preview: (record, form) => httpText(response(record, form)),
   };
+}
+
+/**
+ * The form cannot be submitted until its box is checked.
+ * @param {AdminRecord[]} records
+ */
+function senderAcknowledgement(records) {
+  const unproven = records.filter((it) => it.sender_unproven);
+  const keys = unproven.map((it) => h("li", {}, code(it.key)));
+  return (
+    unproven.length > 0 &&
+    notice(
+      "bad",
+      h("strong", {}, `A stranger may have sent ${plural(unproven.length, "key")} first.`),
+      h(
+        "p",
+        {},
+        "The first sender after the restore gets this response. ",
+        code("oncegate records import"),
+        " gives it only to the owner.",
+      ),
+      records.length > 1 && h("ul.keys", { tabindex: 0, "aria-label": "Shared keys" }, keys),
+      h(
+        "label.row",
+        {},
+        h("input", { type: "checkbox", required: true }),
+        "I know that the owner sent it first",
+      ),
+    )
+  );
 }
 
 /** @type {(records: AdminRecord[]) => Action} */

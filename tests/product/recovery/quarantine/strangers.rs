@@ -1,10 +1,13 @@
 //! A lookup cannot tell who sent a lost request, if callers differ only in the lost record.
 
 use http::Method;
+use serde_json::{Value, json};
 
 use super::{get, held_keys, lookup_api, restored, settled};
+use crate::support::cluster::Cluster;
+use crate::support::console::{Admin, Scenario};
 use crate::support::http::{Order, send};
-use crate::support::policy::{admin, policy};
+use crate::support::policy::{admin, api_key, policy};
 use crate::support::upstream::Upstream;
 use crate::support::{run, until};
 
@@ -33,7 +36,7 @@ fn another_rotating_credential_gets_no_response_of_a_lost_request() {
         assert_eq!(settled(&cluster, &stranger).await.code(), "outcome-indeterminate");
         let record = &get(&cluster, "records?key=paid").await["records"][0];
         assert_eq!(record["next"]["actor"], "operator", "{record}");
-        assert!(record["next"]["advice"].as_str().unwrap().contains("import it"), "{record}");
+        assert_eq!(record["sender_unproven"], true, "{record}");
         assert_eq!(settled(&cluster, &Order::new("new").tenant("bob")).await.status, 201);
 
         let end = format!("cluster end-quarantine --force --reason done --api {}", cluster.api(0));
@@ -60,5 +63,118 @@ fn a_guest_gets_no_response_of_a_verified_callers_lost_request() {
         })
         .await;
         assert_eq!(upstream.ledger().len(), 1);
+    });
+}
+
+/// Restores a cluster without reconcilers that has lost two requests, and returns their retries.
+/// Bob has sent Ann's key `shared` first. Only tenant `a` can send the key `private`.
+async fn with_held_keys(upstream: &Upstream) -> (Cluster, [Order; 2]) {
+    let auth = "[auth.passthrough]\ntenant = 'shop'\ncredentials = 'rotating'\n";
+    let operation = "[[operation]]\nmatch = 'POST /orders'\nname = 'orders'\n";
+    let rules = policy(&["a"], &(admin("ops", "operator") + auth + operation));
+    let (shared, private) = (Order::new("shared").tenant("ann"), Order::new("private"));
+    let (cluster, _) = restored([rules.clone(), rules], upstream, &[&shared, &private]).await;
+    for first in [&Order::new("shared").tenant("bob"), &private] {
+        assert_eq!(settled(&cluster, first).await.code(), "outcome-indeterminate");
+    }
+    (cluster, [shared, private])
+}
+
+async fn record_of(cluster: &Cluster, key: &str) -> Value {
+    get(cluster, &format!("records?key={key}")).await["records"][0].clone()
+}
+
+#[test]
+fn only_a_key_that_strangers_share_warns_of_its_completion() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let (cluster, _) = with_held_keys(&upstream).await;
+        let ops = Admin("ops", cluster.api(0));
+
+        for (key, is_shared) in [("shared", true), ("private", false)] {
+            let record = record_of(&cluster, key).await;
+            let advice = record["next"]["advice"].as_str().unwrap();
+            assert_eq!(record["sender_unproven"] == true, is_shared, "{record}");
+            assert_eq!(advice.contains("import it"), is_shared, "{advice}");
+
+            let mut body = json!({
+                "record": record["record"], "fence": record["fence"], "reason": "checked",
+                "verdict": "released", "force": true, "dry_run": true,
+            });
+            let released = ops.post("records/resolve", &body).await.json();
+            assert!(released["state"] == "released" && released["warning"].is_null(), "{released}");
+
+            body["verdict"] = json!("completed");
+            body["response"] = json!({ "status": 201 });
+            for dry_run in [true, false] {
+                body["dry_run"] = json!(dry_run);
+                let completed = ops.post("records/resolve", &body).await.json();
+                assert_eq!(completed["state"], "completed", "{completed}");
+                assert_eq!(completed["warning"].is_string(), is_shared, "{completed}");
+            }
+            assert!(record_of(&cluster, key).await["sender_unproven"].is_null());
+        }
+        let audit = ops.get("audit").await.to_string();
+        assert_eq!(audit.matches("sender_unproven").count(), 1, "{audit}");
+    });
+}
+
+#[test]
+fn an_import_takes_a_shared_key_from_the_stranger_and_the_cli_advises_it() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let (cluster, [owner, _]) = with_held_keys(&upstream).await;
+        let (ops, folder) = (Admin("ops", cluster.api(0)), cluster.folder.path());
+        let record = record_of(&cluster, "shared").await;
+        let response = json!({ "status": 201, "json": "Ann's receipt" });
+
+        let (id, fence) = (record["record"].as_str().unwrap(), &record["fence"]);
+        let row =
+            json!({ "record": id, "fence": fence, "verdict": "completed", "response": response });
+        std::fs::write(folder.join("rows"), row.to_string()).unwrap();
+        std::fs::write(folder.join("response"), response.to_string()).unwrap();
+        for which in ["--file rows", &format!("--record={id} --fence {fence} --completed response")]
+        {
+            let output = std::process::Command::new(env!("CARGO_BIN_EXE_oncegate"))
+                .args(["records", "resolve", "--dry-run", "--reason", "checked"])
+                .args(["--api", &cluster.api(0).to_string()])
+                .args(which.split(' '))
+                .env("ONCEGATE_TOKEN", "ops")
+                .current_dir(folder)
+                .output()
+                .unwrap();
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.success() && stderr.contains("records import"), "{stderr}");
+        }
+
+        let headers =
+            json!({ "headers": { "Authorization": format!("Bearer {}", api_key("ann")) } });
+        let credential = ops.post("credential", &headers).await.json();
+        let line = json!({
+            "tenant": "shop", "operation": "orders", "key": "shared", "response": response,
+            "credential": credential["credential"],
+            "request": {
+                "method": "POST", "target": owner.path, "content_type": "application/json",
+                "body": owner.body,
+            },
+        });
+        let imported = ops.post("records/import", &line).await;
+        assert_eq!(imported.status, 200, "{}", imported.text());
+        assert_eq!(settled(&cluster, &owner).await.json(), "Ann's receipt");
+        assert_eq!(settled(&cluster, &owner.tenant("bob")).await.code(), "key-reused");
+        assert_eq!(upstream.ledger().len(), 2);
+    });
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_console_completes_a_shared_key_only_after_an_acknowledgement() {
+    let browser = Scenario::find("strangers.cjs");
+    run(async {
+        let upstream = Upstream::start().await;
+        let (cluster, [_, private]) = with_held_keys(&upstream).await;
+        browser.run(&[cluster.api(0)]).await;
+        assert_eq!(held_keys(&cluster).await, [""; 0]);
+        assert!(settled(&cluster, &private).await.is_replay());
     });
 }
