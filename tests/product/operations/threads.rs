@@ -59,6 +59,38 @@ fn records_replay_from_disk_after_the_thread_count_changes() {
     });
 }
 
+/// How often the node's pinned threads have waited for work.
+#[cfg(target_os = "linux")]
+fn pinned_waits(cluster: &Cluster) -> u64 {
+    let tasks = fs::read_dir(format!("/proc/{}/task", cluster.nodes[0].pid())).unwrap();
+    let statuses = tasks.flatten().flat_map(|it| fs::read_to_string(it.path().join("status")));
+    let waits = |status: String| {
+        let count = status.lines().find_map(|it| it.strip_prefix("voluntary_ctxt_switches:"));
+        count.unwrap().trim().parse::<u64>().unwrap()
+    };
+    statuses.filter(|it| it.starts_with("Name:\thttp-pinned")).map(waits).sum()
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn pinned_threads_serve_the_gateways_connections() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let (mut cluster, base) = prepare(&upstream);
+        start(&mut cluster, &base, 1).await;
+
+        let before = pinned_waits(&cluster);
+        for order in new_orders(40) {
+            assert_eq!(order.post(cluster.gateway(0)).await.status, 201);
+        }
+        let waits = pinned_waits(&cluster) - before;
+
+        // A node starts none under a low limit of open files.
+        let has_pinned = !cluster.log(0).contains("\"pinned_threads\":0");
+        assert_eq!(waits >= 40, has_pinned, "{waits}");
+    });
+}
+
 /// Sends the orders at once, without retries.
 async fn post_all(orders: &[Order], gateway: SocketAddr) -> Vec<HttpResponse> {
     join_all(orders.iter().map(async |order| order.try_post(gateway).await.unwrap())).await
