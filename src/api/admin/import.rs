@@ -318,7 +318,8 @@ fn credential(
     let is_shared_caller =
         matched.caller_kind(credential) == CallerKind::Named && !matched.distinguishes(credential);
     if is_shared_caller || !(matched.distinguishes(credential) || is_user || is_ambiguous) {
-        return Err(Problem::invalid("this operation's keys are not isolated by \"credential\""));
+        let detail = "this operation's keys are not isolated by \"credential\"; omit that field";
+        return Err(Problem::invalid(detail));
     }
     if !may_prove(policy, matched, tenant, credential) {
         return Err(Problem::invalid("\"credential\" is not a credential of this tenant"));

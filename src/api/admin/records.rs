@@ -70,7 +70,7 @@ pub(crate) struct Item<'a> {
     pub(crate) next: Option<NextView>,
     /// Set on a held key that strangers share. Its sender may not be the lost request's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    sender_unproven: bool,
+    pub(crate) sender_unproven: bool,
     /// The key's attempts, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     timeline: Vec<AttemptView>,
@@ -437,8 +437,8 @@ fn item<'a>(
     let is_collapsed = progress.is_some() || (has_journal && timeline.len() > 1);
     let mut shown_next = next.and_then(|next| NextView::of(next, record));
     let sender_unproven = sender::is_unproven(&api.policy, settings, &target.scope, record);
-    if let Some(next) = shown_next.as_mut().filter(|_| sender_unproven) {
-        next.advice = format!("{} {}", sender::ADVICE, next.advice);
+    if let Some(next) = shown_next.as_mut().filter(|it| sender_unproven && it.needs_operator()) {
+        sender::ADVICE.clone_into(&mut next.advice);
     }
     let client = api.backend.client();
     if let Some(holder) = client.and_then(|it| Holder::of(it, &target.name, record, now)) {

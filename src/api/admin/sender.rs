@@ -14,15 +14,16 @@ use crate::config::{OperationSettings, Policy};
 use crate::problem::Problem;
 use crate::service::backend::Store;
 
-/// Precedes the advice on such a record.
-pub(super) const ADVICE: &str = "A stranger may have sent this key before its owner did. If the \
-    request executed, import it instead of completing it, because a completion gives its response \
-    to the first sender.";
+/// The advice on such a record, once it waits for an operator.
+pub(super) const ADVICE: &str = "The lost cluster may have executed a request with this key, and \
+    a stranger may have sent it first since. Check upstream. If the request executed, import it: a \
+    completion would give its response to the first sender. Otherwise release it, or finish the \
+    restore.";
 
 /// Accompanies the completion of such a record.
-pub(super) const WARNING: &str = "a stranger may have sent this key before its owner did, and a \
-    completion gives the response to the first sender; `oncegate records import` gives it only to \
-    the owner";
+pub(super) const WARNING: &str = "a completion gives the response to this key's first sender, who \
+    may be a stranger; use `oncegate records import` instead, or correct the response of a key \
+    that is completed already (a forgotten key would execute again)";
 
 pub(super) fn is_unproven(
     policy: &Policy,

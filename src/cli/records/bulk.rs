@@ -37,6 +37,9 @@ struct Summary<'a> {
     /// Rows without a verdict.
     skipped: usize,
     rejected: usize,
+    /// The completions whose response may go to a stranger.
+    #[serde(skip_serializing_if = "is_zero")]
+    sender_unproven: usize,
     /// Who acts next on the released requests that keep their keys.
     #[serde(skip_serializing_if = "NextCounts::is_empty")]
     next: NextCounts,
@@ -45,6 +48,10 @@ struct Summary<'a> {
     /// The rows that have found no record to forget.
     #[serde(skip)]
     unmatched: Vec<&'a Decision>,
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 enum RowOutcome {
@@ -102,6 +109,7 @@ async fn send_all<'a>(
             RowOutcome::Completed { warning } => {
                 summary.completed += 1;
                 if let Some(warning) = warning {
+                    summary.sender_unproven += 1;
                     eprintln!("line {}: warning: {}", row.line, printable(&warning));
                 }
             }
@@ -197,6 +205,9 @@ impl Summary<'_> {
             }
         }
         println!(", {} rejected", self.rejected);
+        if self.sender_unproven > 0 {
+            println!("{} of the completed keys may be a stranger's", self.sender_unproven);
+        }
         self.next.print();
     }
 }

@@ -8,7 +8,7 @@ use crate::cli::admin_api::ApiArgs;
 use crate::cli::cells::csv_field;
 
 /// The CSV columns. The first three are left empty for the operator.
-const COLUMNS: [&str; 23] = [
+const COLUMNS: [&str; 24] = [
     "verdict",
     "response",
     "reason",
@@ -32,6 +32,7 @@ const COLUMNS: [&str; 23] = [
     "fence",
     "record",
     "reconciler",
+    "sender_unproven",
 ];
 
 #[derive(Debug, Args)]

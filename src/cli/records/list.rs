@@ -268,6 +268,7 @@ fn print_record(listed: &AdminRecord<'_>, shows_every_state: bool) {
         labelled([("record", json!(named.record))]),
         labelled([
             ("cause", json!(details.cause)),
+            ("sender-unproven", json!(listed.sender_unproven.then_some(true))),
             ("blocked-step", json!(generation.and_then(|it| it.blocked_step.as_deref()))),
             ("resumable", json!(generation.and_then(|it| it.resumable.then_some(true)))),
             ("upstream-status", json!(details.upstream_status)),

@@ -88,7 +88,7 @@ async fn record_of(cluster: &Cluster, key: &str) -> Value {
 fn only_a_key_that_strangers_share_warns_of_its_completion() {
     run(async {
         let upstream = Upstream::start().await;
-        let (cluster, _) = with_held_keys(&upstream).await;
+        let (cluster, [owner, _]) = with_held_keys(&upstream).await;
         let ops = Admin("ops", cluster.api(0));
 
         for (key, is_shared) in [("shared", true), ("private", false)] {
@@ -114,6 +114,22 @@ fn only_a_key_that_strangers_share_warns_of_its_completion() {
             }
             assert!(record_of(&cluster, key).await["sender_unproven"].is_null());
         }
+
+        // The way back from a mistaken completion.
+        let record = record_of(&cluster, "shared").await;
+        let correction = json!({
+            "record": record["record"], "fence": record["fence"], "reason": "a mistake",
+            "verdict": "corrected", "response": { "status": 409, "json": "withdrawn" },
+        });
+        assert_eq!(ops.post("records/resolve", &correction).await.json()["state"], "corrected");
+        let stranger = Order::new("shared").tenant("bob");
+        until("the stranger gets the correction", || async {
+            settled(&cluster, &stranger).await.text().contains("withdrawn")
+        })
+        .await;
+        assert_eq!(settled(&cluster, &owner).await.code(), "key-reused");
+        assert_eq!(upstream.ledger().len(), 2);
+
         let audit = ops.get("audit").await.to_string();
         assert_eq!(audit.matches("sender_unproven").count(), 1, "{audit}");
     });
@@ -128,11 +144,21 @@ fn an_import_takes_a_shared_key_from_the_stranger_and_the_cli_advises_it() {
         let record = record_of(&cluster, "shared").await;
         let response = json!({ "status": 201, "json": "Ann's receipt" });
 
+        let records = async |command: &str| {
+            cluster.cli(&format!("records {command} --api {}", cluster.api(0))).await.unwrap()
+        };
+        assert_eq!(records("list").await.matches("sender-unproven").count(), 1);
+        let csv = records("export --format csv").await;
+        let marked = Vec::from_iter(csv.lines().filter(|row| row.ends_with(",\"true\"")));
+        assert!(marked.len() == 1 && marked[0].contains("\"shared\""), "{csv}");
+
         let (id, fence) = (record["record"].as_str().unwrap(), &record["fence"]);
         let row =
             json!({ "record": id, "fence": fence, "verdict": "completed", "response": response });
         std::fs::write(folder.join("rows"), row.to_string()).unwrap();
         std::fs::write(folder.join("response"), response.to_string()).unwrap();
+        let summary = records("resolve --file rows --reason checked --dry-run --json").await;
+        assert!(summary.contains("\"sender_unproven\":1"), "{summary}");
         for which in ["--file rows", &format!("--record={id} --fence {fence} --completed response")]
         {
             let output = std::process::Command::new(env!("CARGO_BIN_EXE_oncegate"))
