@@ -252,13 +252,18 @@ pub(super) fn strangers_share_keys(policy: &Policy, operation: &OperationSetting
     has_rotating || has_guests
 }
 
-/// Like [`LookupRule::is_shared_by_strangers`], for an operation that may have no lookup.
+/// Like [`LookupRule::is_shared_by_strangers`], for an operation that may have no lookup. It also
+/// counts guests who share their keys only with each other.
 pub(crate) fn is_shared_by_strangers(
     policy: &Policy,
     operation: &OperationSettings,
     scope: &Scope,
 ) -> bool {
-    is_open(scope, &open_tenants(policy, operation))
+    let is_guest = match &scope.credential {
+        Some(credential) => credential == ANONYMOUS_CREDENTIAL,
+        None => operation.callers.anonymous_tenant() == Some(scope.tenant.as_str()),
+    };
+    is_guest || is_open(scope, &open_tenants(policy, operation))
 }
 
 fn is_open(scope: &Scope, open_tenants: &BTreeSet<String>) -> bool {

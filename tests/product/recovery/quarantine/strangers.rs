@@ -72,7 +72,8 @@ async fn with_held_keys(upstream: &Upstream) -> (Cluster, [Order; 2]) {
     let auth = "[auth.passthrough]\ntenant = 'shop'\ncredentials = 'rotating'\n";
     let operation = "[[operation]]\nmatch = 'POST /orders'\nname = 'orders'\n";
     let rules = policy(&["a"], &(admin("ops", "operator") + auth + operation));
-    let (shared, private) = (Order::new("shared").tenant("ann"), Order::new("private"));
+    let shared = Order::new("shared").tenant("ann");
+    let private = Order::new("private");
     let (cluster, _) = restored([rules.clone(), rules], upstream, &[&shared, &private]).await;
     for first in [&Order::new("shared").tenant("bob"), &private] {
         assert_eq!(settled(&cluster, first).await.code(), "outcome-indeterminate");
@@ -136,11 +137,32 @@ fn only_a_key_that_strangers_share_warns_of_its_completion() {
 }
 
 #[test]
+fn a_held_key_is_marked_in_a_tenant_that_has_only_guests() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let operation = "[[operation]]\nmatch = 'POST /orders'\ntenant = 'guests'\n";
+        let rules = policy(&["a"], &(admin("ops", "operator") + operation));
+        let (cluster, _) = restored([rules.clone(), rules], &upstream, &[]).await;
+
+        let headers = [("idempotency-key", "paid")];
+        until("the key is held", || async {
+            let response = send(cluster.gateway(0), Method::POST, "/orders", &headers, "").await;
+            response.unwrap().code() == "outcome-indeterminate"
+        })
+        .await;
+
+        let record = record_of(&cluster, "paid").await;
+        assert_eq!(record["sender_unproven"], true, "{record}");
+    });
+}
+
+#[test]
 fn an_import_takes_a_shared_key_from_the_stranger_and_the_cli_advises_it() {
     run(async {
         let upstream = Upstream::start().await;
         let (cluster, [owner, _]) = with_held_keys(&upstream).await;
-        let (ops, folder) = (Admin("ops", cluster.api(0)), cluster.folder.path());
+        let ops = Admin("ops", cluster.api(0));
+        let folder = cluster.folder.path();
         let record = record_of(&cluster, "shared").await;
         let response = json!({ "status": 201, "json": "Ann's receipt" });
 
@@ -152,7 +174,8 @@ fn an_import_takes_a_shared_key_from_the_stranger_and_the_cli_advises_it() {
         let marked = Vec::from_iter(csv.lines().filter(|row| row.ends_with(",\"true\"")));
         assert!(marked.len() == 1 && marked[0].contains("\"shared\""), "{csv}");
 
-        let (id, fence) = (record["record"].as_str().unwrap(), &record["fence"]);
+        let id = record["record"].as_str().unwrap();
+        let fence = &record["fence"];
         let row =
             json!({ "record": id, "fence": fence, "verdict": "completed", "response": response });
         std::fs::write(folder.join("rows"), row.to_string()).unwrap();
