@@ -98,8 +98,11 @@ pub const RELEASE_0_9_OPERATIONS: u16 = 14;
 /// journals, and the correction of every deadline for a clock step.
 pub const RELEASE_0_10: u16 = 15;
 
+/// Adds the sections and peer messages of release 0.11.0.
+pub const RELEASE_0_11: u16 = 16;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = RELEASE_0_10;
+pub const SUPPORTED: u16 = RELEASE_0_11;
 
 /// The active version as one process knows it. Clones share it.
 #[derive(Clone, Default)]
