@@ -206,6 +206,12 @@ fn data_directories_of_0_9_0_replay_every_record_and_keep_journals() {
     check_data_directory("e531e907-encrypted", 28);
 }
 
+#[test]
+fn data_directories_of_0_10_0_replay_every_record_and_keep_journals() {
+    check_data_directory("d3b3aca4", 178);
+    check_data_directory("d3b3aca4-encrypted", 28);
+}
+
 fn check_data_directory(release: &str, exchanges: usize) {
     run(async {
         let upstream = Upstream::start().await;
@@ -314,6 +320,13 @@ fn backups_of_0_9_0_restore_their_records_and_journals() {
 }
 
 #[test]
+fn backups_of_0_10_0_restore_their_records_and_journals() {
+    check_backup("d3b3aca4", 164);
+    check_backup("d3b3aca4-encrypted", 14);
+    check_backup("d3b3aca4-continuous", 14);
+}
+
+#[test]
 fn continuous_backup_of_0_3_0_is_continued_after_the_upgrade() {
     check_continued_backup("e1cb474d-continuous");
 }
@@ -346,6 +359,11 @@ fn continuous_backup_of_0_8_0_is_continued_after_the_upgrade() {
 #[test]
 fn continuous_backup_of_0_9_0_is_continued_after_the_upgrade() {
     check_continued_backup("e531e907-continuous");
+}
+
+#[test]
+fn continuous_backup_of_0_10_0_is_continued_after_the_upgrade() {
+    check_continued_backup("d3b3aca4-continuous");
 }
 
 fn check_continued_backup(release: &str) {
