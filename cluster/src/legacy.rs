@@ -177,5 +177,6 @@ fn convert_answer<A, B: From<A>>(answer: Answer<A>) -> Answer<B> {
         Answer::Records(page) => Answer::Records(page),
         Answer::Search(page) => Answer::Search(page.into()),
         Answer::BackupStatus(status) => Answer::BackupStatus(status),
+        Answer::Backup(answer) => Answer::Backup(answer),
     }
 }

@@ -10,6 +10,7 @@ mod checkpoint;
 mod counters;
 mod digest;
 mod elections;
+mod entry_digest;
 mod export;
 mod feed;
 #[cfg(feature = "testing")]
@@ -72,6 +73,7 @@ pub(crate) use self::catch_up::SnapshotSlots;
 pub(crate) use self::change_log::ChangeCursor;
 pub(crate) use self::checkpoint::{Checkpoints, FollowerLog};
 pub use self::digest::ShardDigest;
+pub(crate) use self::entry_digest::EntryDigest;
 pub(crate) use self::export::{
     LogPosition, RecoveredShard, ShardState, has_layout, salvaged_audit, salvaged_meta,
 };

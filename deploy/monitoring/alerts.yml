@@ -280,6 +280,14 @@ groups:
           summary: "The continuous backup is over a minute behind"
           runbook_url: docs/operations/runbook.md#oncegatebackupbehind
 
+      - alert: OncegateBackupStopped
+        expr: max by (namespace, job) (oncegate_backup_stopped) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The continuous backup has stopped, and needs a new location"
+          runbook_url: docs/operations/runbook.md#oncegatebackupstopped
+
       - alert: OncegateQuarantine
         expr: max by (namespace, job) (oncegate_quarantine_blocked_operations) > 0
         for: 1m

@@ -272,6 +272,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: oncegate_backup_stopped{job="j",instance="a"}
+        values: 0x10 1x120
+    alert_rule_test:
+      - { alertname: OncegateBackupStopped, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateBackupStopped
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: j }
+            exp_annotations:
+              summary: The continuous backup has stopped, and needs a new location
+              runbook_url: docs/operations/runbook.md#oncegatebackupstopped
+
+  - interval: 1m
+    input_series:
       - series: oncegate_quarantine_blocked_operations{job="j",instance="a"}
         values: 0x10 1x120
     alert_rule_test:

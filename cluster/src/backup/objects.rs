@@ -5,7 +5,7 @@
 //! changed. A *sweep* adds all records, page by page, while those changes continue to be added;
 //! when it ends, every part from before its start is dropped. Sweeps make the first copy, close a
 //! gap in the changes, and remove expired and erased records. The newest changes of all shards are
-//! in the [`journal`].
+//! in the [`journal`]. A backup continues only in the [`history`] that wrote it.
 //!
 //! | Object | Content |
 //! |---|---|
@@ -19,6 +19,7 @@
 mod cleanup;
 mod continuous;
 mod download;
+mod history;
 mod index;
 mod journal;
 mod location;

@@ -30,15 +30,18 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<ForwardCensus, { codec::CENSUS }>("census request"),
         Format::of::<CensusResult, { codec::CENSUS_PAGE }>("census page"),
         Format::of::<OldForward<AnnexChange>, { codec::FORWARD_ANNEX }>("forwarded annex change"),
-        Format::of::<(Query<Unreleased, Unreleased, Unreleased>, u64), { codec::QUERY }>("query"),
-        Format::of::<(Query<RecentQuery, Unreleased, Unreleased>, u64), { codec::QUERY }>(
-            "query of feature version 8",
+        Format::of::<(OldQuery<Unreleased>, u64), { codec::QUERY }>("query"),
+        Format::of::<(OldQuery<RecentQuery>, u64), { codec::QUERY }>("query of feature version 8"),
+        Format::of::<Response<Answer<crate::SearchPage, Unreleased>>, { codec::ANSWER }>(
+            "query answer",
         ),
-        Format::of::<Response<Answer<crate::SearchPage>>, { codec::ANSWER }>("query answer"),
         Format::of::<Receipt, { codec::WIPE_RECEIPT }>("receipt of a wipe"),
         Format::of::<Wipe, { codec::WIPED }>("last wipe"),
     ]
 }
+
+/// A query without the variants that followed feature version 8.
+type OldQuery<R> = Query<R, Unreleased, Unreleased, Unreleased>;
 
 /// Removes a later variant from a released format, because no input decodes as this type.
 #[derive(serde::Serialize, serde::Deserialize)]

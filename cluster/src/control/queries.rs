@@ -17,8 +17,11 @@ use super::stored::{Regions, StoredQuery};
 use crate::clock;
 use crate::codec::{self, Enveloped};
 use crate::error::SubmitError;
+use crate::features::RELEASE_0_11;
 use crate::raft::recent::RecentQuery;
-use crate::raft::{ChangeCursor, ChangePage, LeaderRead, RecordPage, Replica, SearchPage};
+use crate::raft::{
+    ChangeCursor, ChangePage, EntryDigest, LeaderRead, RecordPage, Replica, SearchPage,
+};
 use crate::router::Router;
 use crate::router::timing::{deadline_after, time_left};
 use crate::runtime::task;
@@ -34,7 +37,7 @@ const STORED_MAX: usize = 500;
 
 /// The order of the variants is part of the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Query<R = RecentQuery, S = StoredQuery, T = StatusQuery> {
+pub(crate) enum Query<R = RecentQuery, S = StoredQuery, T = StatusQuery, P = ProvenQuery> {
     Changes(Option<ChangeCursor>),
     /// Refused by a replica that has not applied the index `applied`.
     Records {
@@ -56,7 +59,20 @@ pub(crate) enum Query<R = RecentQuery, S = StoredQuery, T = StatusQuery> {
     Stored(S),
     /// Requires [`RELEASE_0_6`](crate::features::RELEASE_0_6).
     WithStatuses(T),
+    /// Requires [`RELEASE_0_11`].
+    ProvenChanges(P),
 }
+
+/// Asks for the changes after a cursor, provided that the shard has applied that very entry.
+///
+/// Otherwise the page reports a gap, and its state is that of a leader which a quorum has confirmed
+/// since the query arrived. Whatever that state lacks is therefore lost, and not merely late.
+#[derive(Clone, Debug)]
+pub(crate) struct ProvenQuery {
+    pub(crate) after: Option<(ChangeCursor, EntryDigest)>,
+}
+
+protocol::envelope! { struct ProvenQuery { after } }
 
 /// Asks for a step of a scan for stored statuses.
 #[derive(Clone, Debug)]
@@ -69,11 +85,22 @@ protocol::envelope! { struct StatusQuery { statuses, after } }
 
 /// Likewise.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Answer<P = SearchPage> {
+pub(crate) enum Answer<P = SearchPage, B = BackupAnswer> {
     Changes(ChangePage),
     Records(RecordPage),
     Search(P),
     BackupStatus(Option<BackupStatus>),
+    /// Requires [`RELEASE_0_11`].
+    Backup(B),
+}
+
+/// Likewise.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum BackupAnswer {
+    /// With the digest of the entry at the page's cursor, if the replica still knows it.
+    ProvenChanges(ChangePage, Option<EntryDigest>),
+    /// Replaces [`Answer::BackupStatus`], which cannot say that the backup has stopped.
+    Stopped(BackupStatus),
 }
 
 pub(crate) type QueryResult = Result<Answer, SubmitError>;
@@ -141,8 +168,18 @@ impl Queries {
         let leader = replica.applies_announced().await?;
 
         let answer = match query {
-            Query::Changes(_) if !is_clock_trusted => return Err(SubmitError::ClockNotTrusted),
-            Query::Changes(cursor) => return self.changes(&leader, cursor, asked_at).await,
+            Query::Changes(_) | Query::ProvenChanges(_) if !is_clock_trusted => {
+                return Err(SubmitError::ClockNotTrusted);
+            }
+            Query::Changes(cursor) => {
+                return self.changes(&leader, cursor, asked_at).await.map(Answer::Changes);
+            }
+            Query::ProvenChanges(ProvenQuery { after }) => {
+                let cursor = proven_cursor(&replica, after).await?;
+                let page = self.changes(&leader, cursor, asked_at).await?;
+                let digest = replica.digest_at(page.cursor.index);
+                Ok(Answer::Backup(BackupAnswer::ProvenChanges(page, digest)))
+            }
             Query::Records { applied, .. } if replica.shard_position().index < applied => {
                 return Err(SubmitError::NoLeader);
             }
@@ -171,11 +208,18 @@ impl Queries {
                     Answer::Search(page)
                 })
             }
-            Query::BackupStatus => {
-                Ok(Answer::BackupStatus(self.backup.lock().expect("no holder panics").clone()))
-            }
+            Query::BackupStatus => Ok(self.backup_status()),
         };
         answer.map_err(|_| SubmitError::Stopping)
+    }
+
+    fn backup_status(&self) -> Answer {
+        match self.backup.lock().expect("no holder panics").clone() {
+            Some(status) if status.is_stopped && self.router.features.active() >= RELEASE_0_11 => {
+                Answer::Backup(BackupAnswer::Stopped(status))
+            }
+            status => Answer::BackupStatus(status),
+        }
     }
 
     /// Runs one step of a scan, and then rests as long, so that scans take at most half of a core.
@@ -192,7 +236,7 @@ impl Queries {
         leader: &LeaderRead<'_>,
         cursor: Option<ChangeCursor>,
         asked_at: Timestamp,
-    ) -> QueryResult {
+    ) -> Result<ChangePage, SubmitError> {
         let guard = self.router.guard();
         let mut page = leader.changes(cursor).await.map_err(|_| SubmitError::Stopping)?;
         if let Some((state, _)) = &mut page.state {
@@ -200,6 +244,21 @@ impl Queries {
             *state =
                 state.without_future_time(guard.cluster_time().earliest()).vouched_for(asked_at);
         }
-        Ok(Answer::Changes(page))
+        Ok(page)
+    }
+}
+
+/// The cursor of a [`ProvenQuery`], if `replica` has applied its entry.
+async fn proven_cursor(
+    replica: &Replica,
+    after: Option<(ChangeCursor, EntryDigest)>,
+) -> Result<Option<ChangeCursor>, SubmitError> {
+    match after {
+        Some((cursor, digest)) if replica.digest_at(cursor.index) == Some(digest) => {
+            Ok(Some(cursor))
+        }
+        // A deposed leader lacks the entry too.
+        _ if replica.is_confirmed_again().await => Ok(None),
+        _ => Err(SubmitError::NoLeader),
     }
 }

@@ -25,6 +25,9 @@ pub struct BackupStatus {
     pub bytes: u64,
     /// Why the last round failed, if it did.
     pub error: Option<String>,
+    /// Whether it has keys that the cluster lacks, so that it continues only in a new location.
+    #[serde(skip)]
+    pub is_stopped: bool,
 }
 
 impl BackupStatus {

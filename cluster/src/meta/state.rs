@@ -26,6 +26,9 @@ const STORED_BYTES_MAX: usize = 128 << 20;
 /// The most operations in [`Summary::journals`]. Replicas must agree on it too.
 const JOURNALS_MAX: usize = 2000;
 
+/// The most IDs in [`Summary::stopped_backups`]. Replicas must agree on it too.
+const STOPPED_BACKUPS_MAX: usize = 256;
+
 /// A command of the meta group. The order of the variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MetaCommand {
@@ -58,6 +61,8 @@ pub(crate) enum MetaCommand {
     Databases(
         #[serde(serialize_with = "protocol::internal::envelope::since::<10, _, _>")] DatabaseChange,
     ),
+    /// Notes that the backup with this ID has keys which this cluster lacks.
+    StopBackup(#[serde(serialize_with = "protocol::internal::envelope::since::<16, _, _>")] u64),
 }
 
 /// A log entry of the meta group.
@@ -89,6 +94,8 @@ pub(crate) struct Summary {
     /// Whether the handler of each operation was last seen to keep a journal.
     pub(crate) journals: BTreeMap<String, bool>,
     pub(crate) databases: Databases,
+    /// The IDs of the backups that this cluster must not write to, oldest first.
+    pub(crate) stopped_backups: Vec<u64>,
 }
 
 protocol::envelope! { struct Summary {
@@ -102,6 +109,7 @@ protocol::envelope! { struct Summary {
     7 @ 8 => hold,
     8 @ 9 => journals,
     9 @ 10 => databases,
+    10 @ 16 => stopped_backups,
 }}
 
 impl From<Meta> for Summary {
@@ -118,6 +126,7 @@ impl From<Meta> for Summary {
             hold: None,
             journals: BTreeMap::new(),
             databases: Databases::default(),
+            stopped_backups: Vec::new(),
         }
     }
 }
@@ -254,6 +263,7 @@ impl MetaState {
                 self.with_journal(operation, has_journal)
             }
             MetaCommand::Databases(change) => self.with_databases(at, change),
+            MetaCommand::StopBackup(id) => self.with_stopped_backup(id),
             MetaCommand::Annex(change) => {
                 let mut summary = Summary::clone(&self.summary);
                 summary.apply_annex(base, change)?;
@@ -266,6 +276,17 @@ impl MetaState {
         let mut summary = Summary::clone(&self.summary);
         summary.databases.apply(at, change);
         summary.meta.version += u64::from(summary.databases != self.summary.databases);
+        self.assemble(summary, self.chunks.clone()).map_err(|_| Refusal::State)
+    }
+
+    fn with_stopped_backup(&self, id: u64) -> Result<Self, Refusal> {
+        let mut summary = Summary::clone(&self.summary);
+        let stopped = &mut summary.stopped_backups;
+        if !stopped.contains(&id) {
+            stopped.push(id);
+            stopped.drain(..stopped.len().saturating_sub(STOPPED_BACKUPS_MAX));
+            summary.meta.version += 1;
+        }
         self.assemble(summary, self.chunks.clone()).map_err(|_| Refusal::State)
     }
 

@@ -2,6 +2,9 @@
 //!
 //! Every replica keeps one, and a new leader continues where its predecessor stopped. It is held in
 //! memory and bounded: a backup that falls further behind copies the whole shard again.
+//!
+//! It also has a digest of each entry that it covers, which shows whether a cursor belongs to this
+//! replica's history. Replicas batch entries differently, so a cursor can stand at any of them.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,6 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::entry_digest::EntryDigest;
 use crate::runtime::memory::MemoryShare;
 use crate::runtime::random;
 
@@ -47,11 +51,16 @@ struct Batch {
 #[derive(Debug)]
 pub(super) struct ChangeLog {
     id: u64,
+    /// Otherwise the log covers only the last entry, which still shows that nothing has changed.
+    is_tracking: bool,
     /// The log has the changes of every entry after `from`, through `until`.
     from: u64,
     until: u64,
     batches: VecDeque<Batch>,
+    /// The size of the batches.
     bytes: usize,
+    /// Those of the entries from `from` through `until`.
+    digests: VecDeque<EntryDigest>,
 }
 
 /// A change, and the position after it.
@@ -63,20 +72,34 @@ pub(super) struct Change {
 }
 
 impl ChangeLog {
-    /// An empty log of a replica that has applied `index`.
-    pub(super) fn new(index: u64) -> Self {
-        LOGS.fetch_add(1, Ordering::Relaxed);
-        Self { id: random::draw(), from: index, until: index, batches: VecDeque::new(), bytes: 0 }
+    /// An empty log of a replica that has applied the entry with this `index` and `digest`.
+    pub(super) fn new(index: u64, digest: EntryDigest, is_tracking: bool) -> Self {
+        LOGS.fetch_add(usize::from(is_tracking), Ordering::Relaxed);
+        Self {
+            id: if is_tracking { random::draw() } else { 0 },
+            is_tracking,
+            from: index,
+            until: index,
+            batches: VecDeque::new(),
+            bytes: 0,
+            digests: [digest].into(),
+        }
     }
 
-    /// Adds the changes of the entries through `index`.
+    /// Adds the changes and the digests of the entries through `index`.
     pub(super) fn push<'a>(
         &mut self,
         index: u64,
+        digests: impl Iterator<Item = EntryDigest>,
         names: impl Iterator<Item = &'a [u8]> + Clone,
         erases: bool,
     ) {
         self.until = index;
+        self.digests.extend(digests);
+        if !self.is_tracking {
+            return self.start_at(index);
+        }
+
         let mut packed = Vec::with_capacity(names.clone().map(|name| 2 + name.len()).sum());
         for name in names {
             packed.extend_from_slice(&(name.len() as u16).to_le_bytes());
@@ -85,18 +108,37 @@ impl ChangeLog {
         if !packed.is_empty() {
             self.bytes += packed.len() + BATCH_OVERHEAD;
             self.batches.push_back(Batch { index, names: packed.into(), erases });
-            let total = MemoryShare::CHANGED_NAMES.cap(BYTES_MAX) as usize;
-            self.truncate(total / LOGS.load(Ordering::Relaxed).max(1));
+        }
+
+        let total = MemoryShare::CHANGED_NAMES.cap(BYTES_MAX) as usize;
+        self.truncate(total / LOGS.load(Ordering::Relaxed).max(1));
+    }
+
+    /// Drops one entry at a time, because entries that change no record have no batch.
+    fn truncate(&mut self, bytes_max: usize) {
+        while self.size() > bytes_max && self.from < self.until {
+            self.start_at(self.from + 1);
         }
     }
 
-    fn truncate(&mut self, bytes_max: usize) {
-        while self.bytes > bytes_max
-            && let Some(oldest) = self.batches.pop_front()
-        {
+    fn size(&self) -> usize {
+        self.bytes + self.digests.len() * size_of::<EntryDigest>()
+    }
+
+    fn start_at(&mut self, from: u64) {
+        self.from = from;
+        while let Some(oldest) = self.batches.pop_front_if(|batch| batch.index <= from) {
             self.bytes -= oldest.names.len() + BATCH_OVERHEAD;
-            self.from = oldest.index;
         }
+
+        let kept = (self.until - from) as usize + 1;
+        self.digests.drain(..self.digests.len().saturating_sub(kept));
+    }
+
+    /// The digest of the entry at `index`, if the log has the changes after it.
+    pub(super) fn digest_at(&self, index: u64) -> Option<EntryDigest> {
+        let later_entries = usize::try_from(self.until.checked_sub(index)?).ok()?;
+        self.digests.iter().nth_back(later_entries).copied()
     }
 
     /// Up to `limit` changes after `cursor` and through `index`, or `None` if the log lacks any.
@@ -134,7 +176,7 @@ impl ChangeLog {
 
 impl Drop for ChangeLog {
     fn drop(&mut self) {
-        LOGS.fetch_sub(1, Ordering::Relaxed);
+        LOGS.fetch_sub(usize::from(self.is_tracking), Ordering::Relaxed);
     }
 }
 
@@ -146,14 +188,24 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     use super::*;
+    use crate::raft::types::{LeaderId, LogId};
+
+    fn digest(index: u64) -> EntryDigest {
+        EntryDigest::of_shard(LogId::new(LeaderId { term: 1, node_id: 1 }, index), 0, 0, 0)
+    }
+
+    /// Adds the entries through `index` as one batch.
+    fn push(log: &mut ChangeLog, index: u64, names: &[&[u8]]) {
+        log.push(index, (log.until + 1..=index).map(digest), names.iter().copied(), false);
+    }
 
     /// A log of entries 1 to 40, each of which changes the records `index, 0` to `index, 2`.
     fn log(rng: &mut StdRng) -> ChangeLog {
-        let (mut log, mut names) = (ChangeLog::new(0), Vec::new());
+        let (mut log, mut names) = (ChangeLog::new(0, digest(0), true), Vec::new());
         for index in 1..=40 {
             names.extend((0..3).map(|number| [index, number]));
             if index == 40 || rng.random_bool(0.3) {
-                log.push(index.into(), names.iter().map(|name| &name[..]), false);
+                push(&mut log, index.into(), &Vec::from_iter(names.iter().map(|name| &name[..])));
                 names.clear();
             }
         }
@@ -178,13 +230,35 @@ mod tests {
 
     #[test]
     fn a_range_that_the_log_does_not_cover_is_reported() {
-        let mut log = ChangeLog::new(5);
+        let mut log = ChangeLog::new(5, digest(5), true);
         for index in 6..=8 {
-            log.push(index, [&b"name"[..]].into_iter(), false);
+            push(&mut log, index, &[b"name"]);
         }
         let read = |log: &ChangeLog, from, to| Some(log.read(ChangeCursor::at(from), to, 9)?.len());
         assert_eq!([read(&log, 4, 8), read(&log, 5, 7), read(&log, 5, 9)], [None, Some(2), None]);
-        log.truncate(BATCH_OVERHEAD + 6);
+        log.truncate(BATCH_OVERHEAD + 6 + 2 * size_of::<EntryDigest>());
         assert_eq!([read(&log, 6, 8), read(&log, 7, 8)], [None, Some(1)]);
+    }
+
+    #[test]
+    fn digests_reach_exactly_as_far_as_the_changes_and_share_their_bound() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for is_tracking in [true, false] {
+            let mut log = ChangeLog::new(3, digest(3), is_tracking);
+            while log.until < 2000 {
+                let names: &[&[u8]] = if rng.random_bool(0.1) { &[b"name"] } else { &[] };
+                let until = log.until + rng.random_range(1..20);
+                push(&mut log, until, names);
+                log.truncate(1000);
+
+                assert!(log.size() <= 1000);
+                assert_eq!(log.from < until, is_tracking);
+                for index in 0..=until {
+                    let is_covered = log.read(ChangeCursor::at(index), until, 999).is_some();
+                    assert_eq!(log.digest_at(index), is_covered.then(|| digest(index)));
+                }
+                assert_eq!(log.digest_at(until + 1), None);
+            }
+        }
     }
 }

@@ -10,9 +10,10 @@ use protocol::machine::ShardExtension;
 use serde::{Deserialize, Serialize};
 
 use super::change_log::ChangeCursor;
+use super::entry_digest::EntryDigest;
 use super::record_store::ApplyError;
 use super::state_machine::Position;
-use super::{LeaderRead, ShardState, Stopped};
+use super::{LeaderRead, Replica, ShardState, Stopped};
 use crate::meta::AuditId;
 use crate::runtime::memory::MemoryShare;
 use crate::runtime::task;
@@ -46,6 +47,14 @@ pub(crate) struct ChangePage {
 pub(crate) struct RecordPage {
     pub(crate) entries: Vec<(Bytes, Bytes)>,
     pub(crate) is_last: bool,
+}
+
+impl Replica {
+    /// The digest of the entry that this replica has applied at `index`, if it knows the changes
+    /// since then.
+    pub(crate) fn digest_at(&self, index: u64) -> Option<EntryDigest> {
+        self.position.changes.lock().expect("no holder panics").as_ref()?.digest_at(index)
+    }
 }
 
 impl LeaderRead<'_> {

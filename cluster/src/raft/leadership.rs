@@ -10,10 +10,13 @@ use serde::{Deserialize, Serialize};
 use super::Replica;
 use super::quorum::{self, has_applied_own_entry};
 use super::types::TypeConfig;
+use crate::clock;
 use crate::types::NodeId;
 
 /// A leader without quorum contact for this long is considered partitioned.
 const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
+
+const CONFIRMATION_POLL: Duration = Duration::from_millis(20);
 
 /// A leader and its term. Later leaderships compare greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -87,6 +90,20 @@ impl Replica {
     /// Waits until a new leader has applied all earlier entries; `false` if leadership is lost.
     pub(crate) async fn has_caught_up(&self) -> bool {
         self.while_it_leads(has_applied_own_entry).await
+    }
+
+    /// Waits until a quorum has confirmed this leader after the call; `false` if leadership is
+    /// lost. The applied state then has everything that any replica had applied before the call.
+    pub(crate) async fn is_confirmed_again(&self) -> bool {
+        let called_at = clock::now();
+        while self.takes_proposals() && !self.quorum_lost() {
+            let waited = clock::now().duration_since(called_at);
+            if self.confirmed().is_some_and(|confirmation| confirmation.age <= waited) {
+                return true;
+            }
+            tokio::time::sleep(CONFIRMATION_POLL).await;
+        }
+        false
     }
 
     /// Waits until `so_far` holds; `false` if leadership is lost.

@@ -15,6 +15,7 @@ use super::answers::{Answers, Owed};
 use super::applied_time::AppliedTime;
 use super::change_log::ChangeLog;
 use super::counters::SharedCounters;
+use super::entry_digest::EntryDigest;
 use super::head::{Head, ShardMeta};
 use super::indeterminate::Transitions;
 use super::integrity::Checksums;
@@ -90,6 +91,17 @@ impl Content {
         }
     }
 
+    /// Identifies the entry that was `applied` last, and had this `body`.
+    fn digest(&self, applied: LogId, body: &[u8]) -> EntryDigest {
+        match self {
+            Self::Shard(ExtendedMachine { machine, .. }) => {
+                let time_ms = machine.time.as_millis();
+                EntryDigest::of_shard(applied, machine.epoch, machine.grants, time_ms)
+            }
+            Self::Meta(meta) => EntryDigest::of_metadata(applied, meta.borrow().version, body),
+        }
+    }
+
     fn is_filling(&self) -> bool {
         matches!(self, Self::Shard(state) if state.machine.is_filling())
     }
@@ -103,6 +115,8 @@ pub(crate) struct StateMachine {
     applied: Option<LogId>,
     membership: StoredMembership,
     position: Arc<Position>,
+    /// Those of the entries whose changes are not written yet.
+    digests: Vec<EntryDigest>,
     /// Closed when the state machine is dropped.
     applies: watch::Sender<()>,
 }
@@ -121,7 +135,7 @@ pub(crate) struct Position {
     pub(super) counters: SharedCounters,
     pub(super) checksums: Checksums,
     pub(super) transitions: Mutex<Transitions>,
-    /// `None` unless the node tracks changes.
+    /// `None` until the state is loaded.
     pub(super) changes: Mutex<Option<ChangeLog>>,
 }
 
@@ -168,6 +182,7 @@ impl StateMachine {
             applied: None,
             membership: StoredMembership::default(),
             position: Arc::default(),
+            digests: Vec::new(),
             applies: watch::Sender::default(),
         };
         let position = machine.content.load(&machine.records)?;
@@ -197,8 +212,12 @@ impl StateMachine {
         self.applied = position.last_log_id;
         self.membership = position.last_membership;
         self.position.mark_durable(self.applied);
-        *self.position.changes.lock().expect("no holder panics") =
-            self.records.tracks_changes().then(|| ChangeLog::new(self.shard_position().index));
+
+        let digest = self.applied.map(|applied| self.content.digest(applied, &[]));
+        let index = self.shard_position().index;
+        let log = ChangeLog::new(index, digest.unwrap_or_default(), self.records.tracks_changes());
+        *self.position.changes.lock().expect("no holder panics") = Some(log);
+
         self.record_checksum();
         self.show_position();
     }
@@ -218,6 +237,14 @@ impl StateMachine {
         self.position.checksums.record(applied, self.shard_position().time.as_millis(), counters);
     }
 
+    fn note_digest(&mut self, applied: &Entry) {
+        let body = match &applied.payload {
+            EntryPayload::Normal(body) => &body.bytes[..],
+            EntryPayload::Blank | EntryPayload::Membership(_) => &[],
+        };
+        self.digests.push(self.content.digest(applied.log_id, body));
+    }
+
     fn show_position(&self) {
         if let Content::Shard(state) = &self.content {
             self.position.applied_time.set(state);
@@ -228,13 +255,14 @@ impl StateMachine {
     }
 
     /// Writes the changes of the entries applied so far.
-    fn commit(&self, pending: PendingRecords) -> Result<(), ApplyError> {
+    fn commit(&mut self, pending: PendingRecords) -> Result<(), ApplyError> {
         if let Content::Shard(state) = &self.content {
             self.position.counters.writing(&state.machine);
         }
         // First, so that the log covers every position that can be read from the records.
+        let index = self.shard_position().index;
         if let Some(log) = &mut *self.position.changes.lock().expect("no holder panics") {
-            log.push(self.shard_position().index, pending.changed(), pending.erases);
+            log.push(index, self.digests.drain(..), pending.changed(), pending.erases);
         }
         Ok(pending.commit(self.meta())?)
     }
@@ -347,6 +375,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let applied;
             (pending, applied) =
                 self.apply_without_blocking(pending, &entry).await.map_err(io::Error::other)?;
+            self.note_digest(&entry);
             // Only the proposer has a responder, so followers and log replays report nothing.
             let transitions = std::mem::take(&mut pending.transitions);
             if transitions.count > 0 && responder.is_some() {

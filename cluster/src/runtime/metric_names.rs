@@ -53,6 +53,7 @@ pub(crate) const WAL_FSYNC: &str = "oncegate_wal_fsync_seconds";
 pub(crate) const ENTRY_COMMANDS: &str = "oncegate_entry_commands";
 pub(crate) const BACKUP_LAG: &str = "oncegate_backup_lag_seconds";
 pub(crate) const BACKUP_BYTES: &str = "oncegate_backup_bytes";
+pub(crate) const BACKUP_STOPPED: &str = "oncegate_backup_stopped";
 pub(crate) const BACKUP_FAILURES: &str = "oncegate_backup_failures_total";
 
 /// The values of the `what` label of [`STRANGERS`].

@@ -18,6 +18,10 @@ pub(crate) struct BackupView {
     /// Why the latest update failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
+    /// It has keys that the cluster lacks, and continues only in a new location. Releases before
+    /// 0.11.0 omit it.
+    #[serde(default)]
+    pub(crate) stopped: bool,
 }
 
 impl BackupView {
@@ -30,6 +34,7 @@ impl BackupView {
             complete_until: status.complete_until.map(time),
             bytes: status.bytes,
             error: status.error,
+            stopped: status.is_stopped,
         })
     }
 }

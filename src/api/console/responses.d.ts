@@ -105,6 +105,7 @@ type BackupView = {
   error?: string | null;
   lag_ms: number;
   location: string;
+  stopped?: boolean;
 };
 
 type CertificateView = {

@@ -109,7 +109,8 @@ fn backup_notice(backup: &BackupView) -> String {
             format!("{} s behind, {}", backup.lag_ms.div_ceil(1000), ByteSize::b(backup.bytes))
         }
     };
-    let error = backup.error.as_ref().map(|it| format!("BACKUP FAILING: {}\n", printable(it)));
+    let problem = if backup.stopped { "STOPPED" } else { "FAILING" };
+    let error = backup.error.as_ref().map(|it| format!("BACKUP {problem}: {}\n", printable(it)));
     format!("backup to {}: {state}\n{}", printable(&backup.location), error.unwrap_or_default())
 }
 

@@ -10,6 +10,7 @@ mod keys;
 mod partial;
 mod policies;
 mod procedure;
+mod rollbacks;
 mod s3;
 
 use std::path::Path;

@@ -12,11 +12,11 @@ use super::{ObjectStore, predecessor};
 use crate::backup::BackupError;
 use crate::client::Client;
 use crate::clock;
-use crate::control::queries::{Answer, Query};
+use crate::control::queries::{Answer, BackupAnswer, Query};
 use crate::control::report::BackupStatus;
 use crate::features::LEADER_QUERIES;
 use crate::meta::Hold;
-use crate::runtime::metric_names::{BACKUP_BYTES, BACKUP_FAILURES, BACKUP_LAG};
+use crate::runtime::metric_names::{BACKUP_BYTES, BACKUP_FAILURES, BACKUP_LAG, BACKUP_STOPPED};
 use crate::types::ShardId;
 
 const ROUND: Duration = Duration::from_secs(2);
@@ -47,6 +47,9 @@ impl Client {
         }
         match self.control().queries.ask_once(ShardId::META, &Query::BackupStatus, until).await {
             Ok(Answer::BackupStatus(status)) => Some(status),
+            Ok(Answer::Backup(BackupAnswer::Stopped(status))) => {
+                Some(Some(BackupStatus { is_stopped: true, ..status }))
+            }
             _ => None,
         }
     }
@@ -76,6 +79,7 @@ pub async fn run_continuously(
                 note_result(&mut status, Err(error));
             } else if client.leads_metadata() {
                 let result = lead(client, cluster, store, &mut writer, &mut status).await;
+                status.is_stopped = writer.as_ref().is_some_and(Writer::is_stopped);
                 note_result(&mut status, result);
             } else {
                 writer = None;
@@ -94,6 +98,7 @@ pub async fn run_continuously(
             if let Some(status) = status {
                 metrics::gauge!(BACKUP_LAG, &node).set(status.lag(client.time()));
                 metrics::gauge!(BACKUP_BYTES, &node).set(status.bytes as f64);
+                metrics::gauge!(BACKUP_STOPPED, &node).set(u8::from(status.is_stopped));
             }
             tokio::time::sleep(ROUND / 4).await;
         }

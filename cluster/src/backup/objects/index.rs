@@ -15,7 +15,7 @@ use crate::backup::BackupError;
 use crate::backup::manifest::Manifest;
 use crate::codec::sealed::{SealedError, seal, unseal};
 use crate::codec::{self, Encoding};
-use crate::raft::{ChangeCursor, Entries, ShardState};
+use crate::raft::{ChangeCursor, Entries, EntryDigest, ShardState};
 use crate::runtime::random;
 use crate::types::ShardId;
 
@@ -42,6 +42,10 @@ pub(super) struct Index {
     pub(super) garbage: BTreeSet<String>,
     /// The objects with lower numbers have been searched for unused ones.
     pub(super) searched: u64,
+    /// Unlike `at`, this stays the same while one cluster writes to the location.
+    pub(super) id: Option<u64>,
+    /// The digest of the entry at each shard's cursor. A cursor without one cannot be proven.
+    pub(super) cursor_digests: BTreeMap<u16, EntryDigest>,
 }
 
 protocol::envelope! { struct Index {
@@ -49,6 +53,8 @@ protocol::envelope! { struct Index {
     1 @ 8 => journal,
     2 @ 8 => garbage,
     3 @ 8 => searched,
+    4 @ 16 => id,
+    5 @ 16 => cursor_digests,
 }}
 
 /// The format of an index before feature version 8: its fixed fields.
@@ -236,7 +242,8 @@ impl Index {
 
     /// The oldest encoding that holds every field.
     pub(super) fn encoding(&self) -> Encoding {
-        match self.journal.objects.is_empty() && self.garbage.is_empty() && self.searched == 0 {
+        let has_cleanup = !self.garbage.is_empty() || self.searched > 0;
+        match self.journal.objects.is_empty() && !has_cleanup && self.id.is_none() {
             true => Encoding::Legacy,
             false => Encoding::Envelope,
         }

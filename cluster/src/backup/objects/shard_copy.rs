@@ -5,16 +5,18 @@ use std::time::{Duration, Instant};
 
 use protocol::{Millis, Timestamp};
 
+use super::ObjectStore;
 use super::index::{Checkpoint, Part, ShardLog, Sweep};
 use super::journal::bytes_of;
-use super::{ObjectStore, store_unusable};
 use crate::backup::{BackupError, of};
 use crate::client::Client;
 use crate::clock;
-use crate::control::queries::{Answer, Query};
+use crate::control::queries::{Answer, BackupAnswer, ProvenQuery, Query};
 use crate::error::SubmitError;
-use crate::raft::{ChangePage, Entries};
+use crate::raft::{ChangeCursor, ChangePage, Entries, EntryDigest};
 use crate::types::ShardId;
+
+pub(super) const CONCURRENT_SHARDS: usize = 8;
 
 /// Covers an election.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,6 +61,8 @@ pub(super) struct Round<'a> {
     pub(super) mode: Mode,
     /// Whether entries may stay in the tail.
     pub(super) has_journal: bool,
+    /// Whether a cursor continues only if the shard proves it.
+    pub(super) has_proofs: bool,
     /// The number of the index that the round starts from.
     pub(super) base: u64,
     /// The restore epoch that shards must have.
@@ -76,6 +80,12 @@ pub(super) struct ShardCopy<'a> {
     round: Round<'a>,
     pub(super) shard: ShardId,
     pub(super) log: ShardLog,
+    /// That of the entry at the log's cursor.
+    pub(super) cursor_digest: Option<EntryDigest>,
+    /// Whether this writer has yet to read the shard's changes.
+    pub(super) is_inherited: bool,
+    /// Whether the shard lacks grants of the log, which was therefore left alone.
+    pub(super) is_behind: bool,
     /// The entries of the next part. Unless a part was stored, they start with the earlier tail.
     pub(super) tail: Entries,
     tail_bytes: u64,
@@ -96,6 +106,9 @@ impl<'a> ShardCopy<'a> {
             round,
             shard,
             log,
+            cursor_digest: None,
+            is_inherited: false,
+            is_behind: false,
             tail_bytes: bytes_of(&tail),
             tail,
             read_bytes: 0,
@@ -111,6 +124,9 @@ impl<'a> ShardCopy<'a> {
     pub(super) async fn update(mut self) -> Result<Self, BackupError> {
         if let Some((checkpoint, live_bytes)) = self.add_changes().await? {
             self.reach(checkpoint, live_bytes).await?;
+        }
+        if self.is_behind {
+            return Ok(self);
         }
         self.sweep().await?;
 
@@ -129,18 +145,27 @@ impl<'a> ShardCopy<'a> {
         Ok(self)
     }
 
-    /// Returns the shard's state and size, unless the time ran out before the changes did.
+    /// Returns the shard's state and size, unless it is behind or the time ran out first.
     async fn add_changes(&mut self) -> Result<Option<(Checkpoint, u64)>, BackupError> {
         let end = clock::now() + PHASE_MAX;
         loop {
             let at = self.round.client.cluster_time().earliest();
-            let page = self.changes().await.map_err(of(self.shard))?;
-            self.log.cursor = Some(page.cursor);
-            self.log.has_erased |= page.erases;
-            if page.has_gap {
-                self.log.has_gap = true;
-                self.log.sweep.iter_mut().for_each(|sweep| sweep.has_gap = true);
+            let Round { client, has_proofs, epoch, .. } = self.round;
+            let read =
+                read_changes(client, self.shard, self.log.cursor, self.cursor_digest, has_proofs);
+            let (page, digest) = read.await.map_err(of(self.shard))?;
+            if page.state.as_ref().is_some_and(|(state, _)| self.log.is_ahead_of(*state, epoch)) {
+                self.is_behind = true;
+                return Ok(None);
             }
+
+            if page.has_gap {
+                self.note_gap();
+            }
+            self.log.cursor = Some(page.cursor);
+            self.cursor_digest = digest;
+            self.is_inherited = false;
+            self.log.has_erased |= page.erases;
             self.add(page.entries).await?;
             let Some((state, extension)) = page.state else {
                 if clock::now() < end {
@@ -149,43 +174,24 @@ impl<'a> ShardCopy<'a> {
                 return Ok(None);
             };
             // The metadata announces a restore before the shards are closed for it.
-            let is_early = self.shard != ShardId::META && state.position.epoch < self.round.epoch;
+            let is_early = self.shard != ShardId::META && state.position.epoch < epoch;
             if state.is_filling || is_early {
                 return Err(BackupError::Filling(self.shard));
             }
-            let checkpoint = Checkpoint { state, extension, at };
-            self.check_not_behind(&checkpoint)?;
-            return Ok(Some((checkpoint, page.live_bytes)));
+            return Ok(Some((Checkpoint { state, extension, at }, page.live_bytes)));
         }
     }
 
-    /// Fails if the backup has grants that the shard lacks. Copies of the nodes have the same
-    /// cluster ID, and would otherwise replace its backup with older records that look current.
-    fn check_not_behind(&self, own: &Checkpoint) -> Result<(), BackupError> {
-        let is_ahead = |stored: &Checkpoint| {
-            stored.state.position.epoch == own.state.position.epoch
-                && stored.state.grants > own.state.grants
-        };
-        if self.shard == ShardId::META || !self.log.complete.as_ref().is_some_and(is_ahead) {
-            return Ok(());
-        }
+    /// Makes a sweep replace what was missed.
+    fn note_gap(&mut self) {
+        self.log.has_gap = true;
 
-        let why = format!(
-            "has keys of shard {} that this cluster lacks, so these nodes or other ones run on \
-             copies of their disks; stop the copies, and restore this backup or use an empty \
-             location",
-            self.shard
-        );
-        Err(store_unusable(self.round.store, why))
-    }
-
-    async fn changes(&self) -> Result<ChangePage, SubmitError> {
-        let (queries, query) =
-            (&self.round.client.control().queries, Query::Changes(self.log.cursor));
-        match queries.ask(self.shard, &query, soon()).await? {
-            Answer::Changes(page) => Ok(page),
-            _ => Err(SubmitError::Lost),
+        // An earlier writer may have read its part of the sweep in another history. This writer's
+        // own sweep goes on, or that of a busy shard without a change log would never end.
+        if self.is_inherited {
+            self.log.sweep = None;
         }
+        self.log.sweep.iter_mut().for_each(|sweep| sweep.has_gap = true);
     }
 
     /// Notes that every change up to `checkpoint` has been read, and starts a sweep if one is due.
@@ -310,6 +316,26 @@ impl ShardLog {
         self.has_gap
             || (self.has_erased && pause >= ended.since(started).times(ERASE_SWEEP_PAUSE))
             || (self.parts.len() > parts && (is_wasteful || pause >= SWEEP_INTERVAL_MAX))
+    }
+}
+
+/// The changes after `cursor`, and the digest for the next page. With `has_proofs`, a cursor whose
+/// `digest` is missing or not the shard's gets a gap.
+pub(super) async fn read_changes(
+    client: &Client,
+    shard: ShardId,
+    cursor: Option<ChangeCursor>,
+    digest: Option<EntryDigest>,
+    has_proofs: bool,
+) -> Result<(ChangePage, Option<EntryDigest>), SubmitError> {
+    let query = match has_proofs {
+        true => Query::ProvenChanges(ProvenQuery { after: cursor.zip(digest) }),
+        false => Query::Changes(cursor),
+    };
+    match client.control().queries.ask(shard, &query, soon()).await? {
+        Answer::Backup(BackupAnswer::ProvenChanges(page, digest)) => Ok((page, digest)),
+        Answer::Changes(page) => Ok((page, None)),
+        _ => Err(SubmitError::Lost),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Updates the backup in an object store, round by round.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
@@ -8,10 +8,11 @@ use protocol::Timestamp;
 
 use super::cleanup::Cleanup;
 use super::download::is_damage;
+use super::history::History;
 use super::index::{Index, Part, ShardLog};
 use super::journal::Tails;
 use super::location::{METADATA_TIMEOUT, is_backup_directory, obstacle_to_takeover, probe};
-use super::shard_copy::{Mode, PART_BYTES, Round, ShardCopy};
+use super::shard_copy::{CONCURRENT_SHARDS, Mode, PART_BYTES, Round, ShardCopy};
 use super::{ObjectStore, store_failed, store_unusable};
 use crate::backup::manifest::Manifest;
 use crate::backup::origin::{Origin, restored_from};
@@ -34,8 +35,6 @@ const HINT_INTERVAL: u64 = 256;
 
 /// The most unused objects that an index names, in case deletions keep failing.
 const GARBAGE_MAX: usize = 4096;
-
-const CONCURRENT_SHARDS: usize = 8;
 
 /// The length of a round of [`upload`], and how long it lets rounds fail.
 const UPLOAD_ROUND: Duration = Duration::from_millis(500);
@@ -65,6 +64,9 @@ pub(super) struct Writer<'a> {
     next_metadata: Option<(u64, Manifest, Vec<ShardId>)>,
     round: u64,
     freshness: BTreeMap<ShardId, Freshness>,
+    history: History<'a>,
+    /// The shards whose changes this writer has read since it compared them with the backup.
+    followed: BTreeSet<ShardId>,
     tails: Tails,
     cleanup: Cleanup<'a>,
     /// The index number that the store's hint holds.
@@ -83,7 +85,8 @@ pub(super) struct Writer<'a> {
 ///
 /// # Errors
 /// See [`BackupError`]; the previous backup stays intact. [`BackupError::Unusable`] if it is of
-/// another cluster, unless this one was restored from it or from a later backup.
+/// another cluster, unless this one was restored from it or from a later backup. Likewise if it has
+/// ever had keys that this cluster lacks.
 pub async fn upload(
     client: &Client,
     cluster: &str,
@@ -140,6 +143,7 @@ impl<'a> Writer<'a> {
             return Err(store_unusable(store, format!("nothing was written: {reason}")));
         }
         probe(store).await?;
+        let history = History::new(client, store, is_ours.then_some(&index));
         let mut writer = Self {
             client,
             store,
@@ -152,6 +156,8 @@ impl<'a> Writer<'a> {
             next_metadata: None,
             round: 0,
             freshness: BTreeMap::new(),
+            history,
+            followed: BTreeSet::new(),
             tails: Tails::default(),
             cleanup,
             hint: Index::hint(store).await?,
@@ -198,6 +204,11 @@ impl<'a> Writer<'a> {
         Ok(newest.unwrap_or(0) == self.number)
     }
 
+    /// Whether the backup continues only in a new location.
+    pub(super) fn is_stopped(&self) -> bool {
+        self.history.is_stopped_in(&self.client.router().meta_state())
+    }
+
     /// Whether even an idle cluster is due to rewrite its index.
     fn is_stale(&self) -> bool {
         self.committed_at.is_none_or(|at| at + IDLE_INTERVAL < clock::now())
@@ -208,7 +219,13 @@ impl<'a> Writer<'a> {
     ///
     /// # Errors
     /// The first error of any shard. If it could not be read, the others are still committed.
+    /// If it lacks grants of the backup, nothing is.
     pub(super) async fn round(&mut self, sweep_bytes: u64) -> Result<bool, BackupError> {
+        if self.history.compare_if_due(&self.index).await? {
+            self.followed.clear();
+        }
+        self.history.check_not_behind(&mut self.index).await?;
+
         self.round += 1;
         let (since, shards) = self.read_metadata();
         let once = self.mode == Mode::Single;
@@ -220,6 +237,8 @@ impl<'a> Writer<'a> {
         let due = Vec::from_iter(shards.iter().filter(|it| !once || !is_fresh(self, it)).copied());
         let round = self.plan(&due, sweep_bytes);
         let copied = self.for_each_shard(round, due, ShardCopy::update).await;
+        self.history.check_not_behind(&mut self.index).await?;
+
         let turn = self.index.journal.oldest().filter(|_| self.round.is_multiple_of(TAIL_INTERVAL));
         let mut full = self.index.journal.overflowing(&self.tails);
         full.extend(turn);
@@ -264,6 +283,7 @@ impl<'a> Writer<'a> {
             mode: self.mode,
             has_journal: self.mode == Mode::Continuous
                 && self.client.feature_version() >= ENVELOPES,
+            has_proofs: self.history.has_proofs,
             base: self.number,
             epoch: self.client.with_quarantine(|quarantine, _| quarantine.epoch).unwrap_or(0),
             sweep_bytes: sweep_bytes / sweeping.count().max(1) as u64,
@@ -281,13 +301,17 @@ impl<'a> Writer<'a> {
     ) -> Result<(), BackupError> {
         let copies = Vec::from_iter(shards.into_iter().map(|shard| {
             let log = self.index.shards.get(&shard.0).cloned().unwrap_or_default();
-            work(ShardCopy::new(round, shard, log, self.tails.of(shard.0)))
+            let mut copy = ShardCopy::new(round, shard, log, self.tails.of(shard.0));
+            copy.cursor_digest = self.index.cursor_digests.get(&shard.0).copied();
+            copy.is_inherited = !self.followed.contains(&shard);
+            work(copy)
         }));
         let copies: Vec<_> =
             stream::iter(copies).buffer_unordered(CONCURRENT_SHARDS).collect().await;
         let mut result = Ok(());
         for copy in copies {
             match copy {
+                Ok(copy) if copy.is_behind => self.history.behind = Some(copy.shard),
                 Ok(copy) => self.adopt(copy),
                 Err(error) => (result, self.cleanup.is_search_due) = (result.and(Err(error)), true),
             }
@@ -323,6 +347,14 @@ impl<'a> Writer<'a> {
         self.has_changed |= has_changed;
         self.cleanup.known.extend(copy.stored.iter().map(|part| part.name()));
         self.index.shards.insert(shard.0, copy.log);
+
+        match copy.cursor_digest {
+            Some(digest) => self.index.cursor_digests.insert(shard.0, digest),
+            None => self.index.cursor_digests.remove(&shard.0),
+        };
+        if !copy.is_inherited {
+            self.followed.insert(shard);
+        }
     }
 
     /// Stores the index, with the next metadata if the shards are `fresh` enough for it. Returns
@@ -339,6 +371,7 @@ impl<'a> Writer<'a> {
             // A linearizable read, so that the metadata is as recent as every copied record.
             let until = clock::now() + METADATA_TIMEOUT;
             let state = self.client.latest_metadata(until).await.map_err(of(ShardId::META))?;
+            self.history.check_not_stopped(&state)?;
             metadata.set_constants(&state);
             if let Some((_, _, shards)) = &next {
                 self.retain_shards(|id| shards.contains(&ShardId(id)));
@@ -362,6 +395,9 @@ impl<'a> Writer<'a> {
             self.stored_metadata = Some(metadata);
         }
         (self.index.at, self.has_changed) = (self.client.cluster_time().earliest(), true);
+        if self.history.has_proofs {
+            self.index.id = Some(self.history.backup_id);
+        }
         self.index.journal.append(self.store, self.number, &mut self.tails).await?;
         self.cleanup.known.extend(self.index.journal.objects.last().map(|part| part.name()));
         let listed = self.index.part_names();
@@ -375,6 +411,7 @@ impl<'a> Writer<'a> {
             Some(false) => (self.cleanup.suspects_loss, self.hint) = (true, 0),
         }
         self.number += 1;
+        self.history.backup_id = self.index.backup_id();
         (self.has_changed, self.committed_at) = (false, Some(clock::now()));
         Ok(())
     }
@@ -392,6 +429,7 @@ impl<'a> Writer<'a> {
     fn retain_shards(&mut self, keeps: impl Fn(u16) -> bool) {
         for shard in Vec::from_iter(self.index.shards.keys().copied().filter(|id| !keeps(*id))) {
             self.index.shards.remove(&shard);
+            self.index.cursor_digests.remove(&shard);
             self.index.journal.clear(shard, &mut self.tails);
         }
     }

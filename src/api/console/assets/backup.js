@@ -7,19 +7,25 @@ import { bytes, roughly, utc } from "./format.js";
 const LAG_WARNING_MS = 60_000;
 
 /** @type {(backup: BackupView) => [tone: string, label: string]} */
-function health({ complete_until, lag_ms, error }) {
+function health({ complete_until, lag_ms, error, stopped }) {
+  if (stopped) return ["bad", "Stopped"];
   if (error) return ["bad", "Failing"];
   if (!complete_until) return ["warn", "Incomplete"];
   return lag_ms > LAG_WARNING_MS ? ["warn", "Behind"] : ["good", "Up to date"];
 }
 
+/** @type {(backup: BackupView) => [title: string, effect: string]} */
+function problem({ complete_until, lag_ms, stopped }) {
+  if (stopped) return ["The backup has stopped. ", "It continues only in a new location."];
+  if (!complete_until) return ["No complete backup is known. ", "A restore may not be possible."];
+  return [`The backup is ${roughly(lag_ms)} behind. `, "A restore would lack newer keys."];
+}
+
 /** @param {Cluster} cluster */
 export function backupNotice({ backup }) {
   if (!backup || !(backup.error || backup.lag_ms > LAG_WARNING_MS)) return null;
-  const { complete_until, lag_ms, error } = backup;
-  const [title, effect] = complete_until
-    ? [`The backup is ${roughly(lag_ms)} behind. `, "A restore would lack newer keys."]
-    : ["No complete backup is known. ", "A restore may not be possible."];
+  const { error } = backup;
+  const [title, effect] = problem(backup);
   return notice(
     health(backup)[0],
     h("strong", {}, title),

@@ -108,32 +108,6 @@ fn backup_outlasts_an_unusable_target_and_drops_erased_responses() {
 }
 
 #[test]
-fn older_copy_of_the_cluster_does_not_replace_its_backup() {
-    run(async {
-        let upstream = Upstream::start().await;
-        let rules = policy(&["a"], &admin("ops", "operator"));
-        let mut cluster = prepare(rules, &upstream, "backup", "");
-        restart(&mut cluster).await;
-        backed_up(&cluster).await;
-        cluster.kill(0);
-        let [data, copy] = ["data/1", "copy"].map(|name| cluster.folder.path().join(name));
-        assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
-
-        restart(&mut cluster).await;
-        assert_eq!(Order::new("k").deliver(cluster.gateway(0)).await.status, 201);
-        backed_up(&cluster).await;
-        cluster.kill(0);
-        fs::remove_dir_all(&data).unwrap();
-        fs::rename(copy, data).unwrap();
-
-        restart(&mut cluster).await;
-        fails_with(&cluster, "that this cluster lacks").await;
-        cluster.kill(0);
-        assert_eq!(succeed(&cluster, "restore backup --check").await["records"], 1);
-    });
-}
-
-#[test]
 fn new_cluster_takes_a_location_over_only_after_restoring_it() {
     run(async {
         let upstream = Upstream::start().await;

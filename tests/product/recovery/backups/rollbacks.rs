@@ -1,0 +1,155 @@
+//! The backup of a single node that returns to a snapshot of its disk.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use http::Method;
+
+use super::continuous::{backed_up, fails_with, prepare, restart, status};
+use super::{fail, recreate, succeed};
+use crate::support::cluster::Cluster;
+use crate::support::http::{Order, send};
+use crate::support::policy::{admin, policy};
+use crate::support::upstream::Upstream;
+use crate::support::{run, until};
+
+const LACKS_KEYS: &str = "that this cluster lacks";
+
+struct Scenario {
+    cluster: Cluster,
+    upstream: Upstream,
+}
+
+impl Scenario {
+    /// Starts a node, and takes a snapshot of its disk.
+    async fn start() -> Self {
+        let upstream = Upstream::start().await;
+        let rules = policy(&["a"], &admin("ops", "operator"));
+        let cluster = prepare(rules, &upstream, "backup", "");
+        let mut scenario = Self { cluster, upstream };
+        restart(&mut scenario.cluster).await;
+        backed_up(&scenario.cluster).await;
+
+        scenario.cluster.kill(0);
+        let paths = [scenario.path("data/1"), scenario.path("snapshot")];
+        assert!(Command::new("cp").arg("-a").args(paths).status().unwrap().success());
+        restart(&mut scenario.cluster).await;
+        scenario
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.cluster.folder.path().join(name)
+    }
+
+    /// Leaves the node stopped.
+    fn roll_back(&mut self) {
+        self.cluster.kill(0);
+        fs::remove_dir_all(self.path("data/1")).unwrap();
+        fs::rename(self.path("snapshot"), self.path("data/1")).unwrap();
+    }
+
+    async fn pay(&self, prefix: &str, count: usize) {
+        for number in 0..count {
+            let order = Order::new(&format!("{prefix}-{number}"));
+            assert_eq!(order.deliver(self.cluster.gateway(0)).await.status, 201);
+        }
+    }
+
+    async fn assert_restore_replays(&mut self, location: &str, prefix: &str, count: usize) {
+        recreate(&mut self.cluster).await;
+        succeed(&self.cluster, &format!("restore {location}")).await;
+        for key in (0..count).map(|number| format!("{prefix}-{number}")) {
+            let response = Order::new(&key).deliver(self.cluster.gateway(0)).await;
+            assert!(response.is_replay(), "{key}: {response:?}");
+            assert_eq!(self.upstream.executions(&key), 1);
+        }
+    }
+
+    async fn shows_stopped_gauge(&self, value: u8) {
+        let expected = format!("oncegate_backup_stopped{{node=\"1\"}} {value}");
+        until(&expected, || async {
+            let metrics = send(self.cluster.api(0), Method::GET, "/metrics", &[], "").await;
+            metrics.unwrap().text().contains(&expected)
+        })
+        .await;
+    }
+}
+
+#[test]
+fn backup_with_lost_keys_stops_for_good_and_a_new_location_has_the_later_keys() {
+    run(async {
+        let mut scenario = Scenario::start().await;
+        scenario.pay("lost", 30).await;
+        backed_up(&scenario.cluster).await;
+        scenario.roll_back();
+        restart(&mut scenario.cluster).await;
+        fails_with(&scenario.cluster, LACKS_KEYS).await;
+
+        // Every shard overtakes the backup, and the next writer knows only what was stored.
+        scenario.pay("later", 90).await;
+        restart(&mut scenario.cluster).await;
+        let cluster = &scenario.cluster;
+        fails_with(cluster, "the backup has stopped").await;
+        assert_eq!(status(cluster).await["stopped"], true);
+        scenario.shows_stopped_gauge(1).await;
+        let table = cluster.cli(&format!("cluster status --api {}", cluster.api(0))).await.unwrap();
+        assert!(
+            table.contains("BACKUP STOPPED") && table.contains("new, empty location"),
+            "{table}"
+        );
+
+        let same_location = format!("backup file://{}", scenario.path("backup").display());
+        fail(cluster, &same_location, &[LACKS_KEYS]).await;
+        assert_eq!(succeed(cluster, "restore backup --check").await["records"], 30);
+
+        fs::create_dir(scenario.path("second")).unwrap();
+        let config = fs::read_to_string(scenario.path("1.toml")).unwrap();
+        fs::write(scenario.path("1.toml"), config.replace("url = 'backup'", "url = 'second'"))
+            .unwrap();
+        restart(&mut scenario.cluster).await;
+        backed_up(&scenario.cluster).await;
+        scenario.shows_stopped_gauge(0).await;
+        scenario.assert_restore_replays("second", "later", 90).await;
+    });
+}
+
+#[test]
+fn rollback_that_overtakes_the_backup_while_it_is_unreachable_hides_no_key() {
+    run(async {
+        let mut scenario = Scenario::start().await;
+        scenario.pay("lost", 30).await;
+        backed_up(&scenario.cluster).await;
+        scenario.roll_back();
+
+        fs::rename(scenario.path("backup"), scenario.path("unmounted")).unwrap();
+        restart(&mut scenario.cluster).await;
+        // The same keys reach the same shards, so each of them overtakes its cursor.
+        for prefix in ["lost", "later"] {
+            scenario.pay(prefix, 30).await;
+        }
+        fs::rename(scenario.path("unmounted"), scenario.path("backup")).unwrap();
+
+        backed_up(&scenario.cluster).await;
+        let replayed = Order::new("lost-0").deliver(scenario.cluster.gateway(0)).await;
+        scenario.assert_restore_replays("backup", "later", 30).await;
+        let restored = Order::new("lost-0").deliver(scenario.cluster.gateway(0)).await;
+        assert_eq!(restored.body, replayed.body, "the backup has the other history's response");
+    });
+}
+
+#[test]
+fn backup_stops_if_the_lost_keys_are_in_shards_that_the_snapshot_lacks() {
+    run(async {
+        let mut scenario = Scenario::start().await;
+        let cluster = &scenario.cluster;
+        cluster.cli(&format!("cluster reshard --shards 2 --api {}", cluster.api(0))).await.unwrap();
+        scenario.pay("lost", 5).await;
+        backed_up(cluster).await;
+
+        scenario.roll_back();
+        restart(&mut scenario.cluster).await;
+        fails_with(&scenario.cluster, "the backup has stopped").await;
+        assert_eq!(succeed(&scenario.cluster, "restore backup --check").await["records"], 5);
+    });
+}
