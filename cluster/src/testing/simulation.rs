@@ -11,7 +11,7 @@ mod host;
 mod machine;
 mod network;
 
-pub use self::host::{Host, HostTuning};
+pub use self::host::{DirectoryCopy, Host, HostTuning};
 pub(crate) use self::machine::MachineRng;
 pub use self::machine::{Machine, take_steps};
 pub use self::network::{Network, Traffic};

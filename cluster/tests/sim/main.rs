@@ -10,6 +10,7 @@
 
 mod answers;
 mod background;
+mod backups;
 mod checks;
 mod clocks;
 mod copies;

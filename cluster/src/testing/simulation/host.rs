@@ -63,6 +63,7 @@ pub struct Host {
     slowness: Arc<AtomicU32>,
     promises: Promises,
     allows_log_reversion: bool,
+    tracks_changes: bool,
     is_rolled_back: bool,
     running: Option<Running>,
 }
@@ -93,6 +94,7 @@ impl Host {
             slowness: Arc::new(AtomicU32::new(1)),
             promises: Promises::default(),
             allows_log_reversion: false,
+            tracks_changes: false,
             is_rolled_back: false,
             running: None,
         }
@@ -125,6 +127,11 @@ impl Host {
         self.allows_log_reversion = true;
     }
 
+    /// Lets later processes keep the change log that a continuous backup reads.
+    pub fn track_changes(&mut self) {
+        self.tracks_changes = true;
+    }
+
     /// Starts a node process on the existing disk.
     ///
     /// # Errors
@@ -142,6 +149,7 @@ impl Host {
             disk: self.disk.clone(),
             records: self.records.clone(),
             slowness: self.slowness.clone(),
+            tracks_changes: self.tracks_changes,
         };
         let started = machine.spawn(site.start()).await;
         let gone = |_| StartError::Engine("the machine stopped during startup".to_owned());
@@ -258,6 +266,7 @@ impl Host {
         );
         host.name = name;
         host.allows_log_reversion = self.allows_log_reversion;
+        host.tracks_changes = self.tracks_changes;
         host.roll_back(self.copy_directory());
         host
     }
@@ -316,12 +325,13 @@ struct Site {
     disk: FaultyDisk,
     records: MemoryEngine,
     slowness: Arc<AtomicU32>,
+    tracks_changes: bool,
 }
 
 impl Site {
     /// The simulated equivalent of [`Node::start`].
     async fn start(self) -> Result<Node, StartError> {
-        let Self { name, machine, config, pace, network, disk, records, slowness } = self;
+        let Self { name, machine, config, pace, network, disk, records, slowness, .. } = self;
         let instance = random::draw();
         let (files, dir) = (Box::new(disk.clone()), &config.data_dir);
         let directory =
@@ -334,6 +344,7 @@ impl Site {
         let clock = Arc::new(machine.clock().clone());
         task::spawn(write(driver, disk.clone(), machine, pace.sync_us, slowness));
         let records = Records::simulated(records)?;
+        records.set_tracks_changes(self.tracks_changes);
         let checkpoints = Checkpoints {
             entries: pace.checkpoint_entries,
             keep_entries: pace.keep_entries,
