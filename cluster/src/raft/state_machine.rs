@@ -1,5 +1,7 @@
 //! openraft's state machine over [`ExtendedMachine`].
 
+mod content;
+
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,12 +13,12 @@ use protocol::internal::machine::{ExtendedMachine, LogEntry};
 use protocol::{ShardPosition, Timestamp};
 use tokio::sync::watch;
 
+use self::content::Content;
 use super::answers::{Answers, Owed};
 use super::applied_time::AppliedTime;
 use super::change_log::ChangeLog;
 use super::counters::SharedCounters;
 use super::entry_digest::EntryDigest;
-use super::head::{Head, ShardMeta};
 use super::indeterminate::Transitions;
 use super::integrity::Checksums;
 use super::meta_store;
@@ -31,81 +33,6 @@ use crate::types::ShardId;
 /// Most bytes of records that are gathered before they are written: entries of one `apply` call
 /// share a write, but a follower that catches up must not hold its whole backlog in memory.
 const WRITE_BYTES_MAX: usize = 4 << 20;
-
-/// A group's application state.
-#[derive(Clone)]
-enum Content {
-    /// A shard's state machine.
-    Shard(ExtendedMachine),
-    /// The cluster metadata, published to subscribers.
-    Meta(watch::Sender<Arc<MetaState>>),
-}
-
-impl Content {
-    /// A group's initial state.
-    fn of(shard: ShardId) -> Self {
-        match shard {
-            ShardId::META => Self::Meta(watch::Sender::default()),
-            _ => Self::Shard(ExtendedMachine::default()),
-        }
-    }
-
-    /// Loads the stored state and returns its log position.
-    fn load(&mut self, records: &ShardRecords) -> Result<SnapshotMeta, ApplyError> {
-        let stored = records.meta()?;
-        let stored = stored.as_deref();
-        match self {
-            Self::Shard(state) => *state = ShardMeta::decode(stored)?.machine,
-            Self::Meta(state) => {
-                let head = meta_store::decode_head(stored)?;
-                state.send_replace(Arc::new(meta_store::load(head, records)?));
-            }
-        }
-        self.position(stored)
-    }
-
-    /// The log position of a stored head.
-    fn position(&self, stored: Option<&[u8]>) -> Result<SnapshotMeta, ApplyError> {
-        match self {
-            Self::Shard(_) => ShardMeta::decode(stored)?.snapshot_meta(),
-            Self::Meta(_) => meta_store::decode_head(stored)?.snapshot_meta(),
-        }
-    }
-
-    fn encode(&self, applied: Option<LogId>, membership: &StoredMembership) -> Vec<u8> {
-        match self {
-            Self::Shard(state) => Head::new(state, applied, membership).encode(),
-            Self::Meta(meta) => {
-                meta_store::encode_head(Head::new(&**meta.borrow(), applied, membership))
-            }
-        }
-    }
-
-    fn shard_position(&self, applied: Option<LogId>) -> ShardPosition {
-        let index = applied.map_or(0, |log_id| log_id.index);
-        match self {
-            Self::Shard(ExtendedMachine { machine, .. }) => {
-                ShardPosition { epoch: machine.epoch, index, time: machine.time }
-            }
-            Self::Meta(_) => ShardPosition { index, ..ShardPosition::default() },
-        }
-    }
-
-    /// Identifies the entry that was `applied` last, and had this `body`.
-    fn digest(&self, applied: LogId, body: &[u8]) -> EntryDigest {
-        match self {
-            Self::Shard(ExtendedMachine { machine, .. }) => {
-                let time_ms = machine.time.as_millis();
-                EntryDigest::of_shard(applied, machine.epoch, machine.grants, time_ms)
-            }
-            Self::Meta(meta) => EntryDigest::of_metadata(applied, meta.borrow().version, body),
-        }
-    }
-
-    fn is_filling(&self) -> bool {
-        matches!(self, Self::Shard(state) if state.machine.is_filling())
-    }
-}
 
 /// One group's state on this node, as far as the log has been applied.
 pub(crate) struct StateMachine {
