@@ -24,6 +24,8 @@ pub(crate) enum Release {
     V0_8,
     /// Rejects a second process, in memory and without a report.
     V0_9,
+    /// Fences a second process, and stops the cluster on that one's account of its own grants.
+    V0_10,
     Current,
 }
 
@@ -40,8 +42,25 @@ pub(crate) struct Entry {
     pub(crate) time: u16,
     /// One bit for each host that has acknowledged it.
     pub(crate) quorum: u8,
-    /// Otherwise it is the empty entry of a new leader.
-    pub(crate) is_payment: bool,
+    pub(crate) kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Kind {
+    /// The empty entry of a new leader.
+    Election,
+    /// The grant of the key that the client retries.
+    Payment,
+    /// The grant of any other key.
+    Traffic,
+}
+
+/// A start that some nodes have not verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct UnverifiedStart {
+    pub(crate) absent: [bool; NODES],
+    /// The applied grants at the earliest such start.
+    pub(crate) grants: usize,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -53,8 +72,11 @@ pub(crate) struct Disk {
     pub(crate) is_fenced: bool,
     pub(crate) diverged_from: Option<usize>,
     pub(crate) log: Vec<Entry>,
-    /// The nodes that have not verified this directory since it started without the payment.
-    pub(crate) unverified_by: [bool; NODES],
+    /// How many entries of the log are applied.
+    pub(crate) applied: usize,
+    /// The hosts with which it has last formed a quorum.
+    pub(crate) quorum: u8,
+    pub(crate) unverified: Option<UnverifiedStart>,
 }
 
 /// The process that a node has accepted for a peer.
@@ -69,6 +91,12 @@ pub(crate) struct Seat {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Process {
     pub(crate) started: u16,
+    /// Whether it has stopped waiting for its witnesses.
+    pub(crate) is_open: bool,
+    /// The nodes that have stored one of its numbers.
+    pub(crate) verified_by: [bool; NODES],
+    /// It has the checksums from this index up to the applied one.
+    pub(crate) oldest_checksum: usize,
     pub(crate) seats: [Option<Seat>; NODES],
     pub(crate) rejected_by: [bool; HOSTS],
     /// Whether it is older than the first peer that rejected it. Only 0.9.0 reads this.
@@ -88,12 +116,17 @@ pub(crate) struct Host {
 
 impl Disk {
     pub(crate) fn has_payment(&self) -> bool {
-        self.log.iter().any(|entry| entry.is_payment)
+        self.log.iter().any(|entry| entry.kind == Kind::Payment)
     }
 
-    /// Whether another node than `own` has yet to verify this directory.
-    pub(crate) fn is_unverified(&self, own: usize) -> bool {
-        (0..NODES).any(|peer| peer != own && self.unverified_by[peer])
+    pub(crate) fn grants(&self) -> usize {
+        self.log[..self.applied].iter().filter(|entry| entry.kind != Kind::Election).count()
+    }
+
+    /// Takes over a leader's log, and applies it.
+    pub(crate) fn follow(&mut self, log: &[Entry]) {
+        log.clone_into(&mut self.log);
+        self.applied = log.len();
     }
 
     pub(crate) fn has_forked_from(&self, other: &Self) -> bool {
@@ -114,6 +147,25 @@ impl Disk {
 
     pub(crate) fn issue(&mut self, peer: usize, time: u16) {
         self.issued[peer] = Serial { round: self.issued[peer].round.max(self.floor), time };
+    }
+}
+
+impl Host {
+    /// Ends the wait for witnesses, and keeps the account of those that are absent.
+    pub(crate) fn open(&mut self, own: usize) {
+        let Some(process) = &mut self.process else { return };
+        let is_starting = !std::mem::replace(&mut process.is_open, true);
+        let disk = &mut self.disk;
+        if is_starting && !disk.is_fenced && self.release >= Release::V0_10 {
+            let none = UnverifiedStart { absent: [false; NODES], grants: disk.grants() };
+            disk.unverified.get_or_insert(none).absent = std::array::from_fn(|peer| peer != own);
+        }
+
+        let Some(start) = &mut disk.unverified else { return };
+        for (is_absent, has_verified) in start.absent.iter_mut().zip(process.verified_by) {
+            *is_absent &= !has_verified;
+        }
+        disk.unverified.take_if(|start| !start.absent.contains(&true));
     }
 }
 

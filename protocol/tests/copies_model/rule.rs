@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use super::host::{HOSTS, HostId, Process, Release, Seat, Serial, is_copy, node};
+use super::report::{Lineage, Report};
 use super::world::World;
 
 /// The rounds for which a fenced process must be able to take part before its numbers count.
@@ -21,6 +22,8 @@ pub(crate) enum Clause {
     OnlyWitnessedKeepSeats,
     /// A witness stops its cluster if a second one may have keys that it lacks.
     ForksStop,
+    /// A copy gives its account to no witness that would stop on it.
+    AccountWithheld,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +37,7 @@ enum Verdict {
 
 impl World {
     fn follows(&self, host: HostId, clause: Clause) -> bool {
-        self.hosts[host].release == Release::Current && self.config.without != Some(clause)
+        self.hosts[host].release >= Release::V0_10 && self.config.without != Some(clause)
     }
 
     fn process(&self, host: HostId) -> &Process {
@@ -65,7 +68,7 @@ impl World {
         if release == Release::V0_8 {
             Verdict::Admit
         } else if self.is_outdated(host, peer) {
-            if release == Release::Current { Verdict::Duplicate } else { Verdict::Outdated }
+            if release >= Release::V0_10 { Verdict::Duplicate } else { Verdict::Outdated }
         } else if self.has_rival(host, peer) {
             Verdict::Duplicate
         } else if self.process(host).is_rejected() || self.process(peer).is_rejected() {
@@ -152,9 +155,9 @@ impl World {
 
     /// What a process adds to its age: for its release, and for having met all of its peers.
     fn rank(&self, host: HostId) -> u8 {
-        let is_current = self.hosts[host].release == Release::Current;
-        let is_verified = !self.hosts[host].disk.is_unverified(node(host));
-        u8::from(is_current) + u8::from(is_current && is_verified)
+        let has_ranks = self.hosts[host].release >= Release::V0_10;
+        let is_verified = self.process(host).is_open && self.hosts[host].disk.unverified.is_none();
+        u8::from(has_ranks) + u8::from(has_ranks && is_verified)
     }
 
     fn withdraw(&mut self, host: HostId, by: HostId, is_mutual: bool) {
@@ -200,7 +203,7 @@ impl World {
             disk.issue(node(host), time);
         }
 
-        self.look_for_fork(host, peer);
+        self.look_for_fork(host, node(peer), self.report(peer, host));
         if self.process(host).has_found_fork {
             // A rejection would keep `peer` from stopping its own cluster.
             self.receive(peer, host);
@@ -209,24 +212,38 @@ impl World {
         }
     }
 
-    /// Stops `host` and its peers if `peer` belongs to another cluster that they cannot ignore.
-    fn look_for_fork(&mut self, host: HostId, peer: HostId) {
-        let own = &self.hosts[host].disk;
-        let theirs = &self.hosts[peer].disk;
-        let lacks_payment = theirs.has_payment() && !own.has_payment();
+    fn report(&self, from: HostId, to: HostId) -> Report {
+        let mut report = self.hosts[from].report(node(to));
+        let withholds_account = self.hosts[from].release == Release::Current
+            && self.hosts[to].release == Release::V0_10
+            && self.follows(from, Clause::AccountWithheld);
+        if withholds_account {
+            report.account = Some(false);
+        }
+        report
+    }
 
-        let is_proven = if self.config.compares_logs {
-            lacks_payment || own.is_unverified(node(host))
-        } else if is_copy(peer) {
-            let admits_it = self.hosts[peer].release == Release::Current && theirs.is_fenced;
-            lacks_payment && admits_it && theirs.is_unverified(node(peer))
-        } else {
-            // The original is far ahead, which a replica with a leader can see without checksums.
-            self.quorum_of(host).is_some()
+    /// Stops `host` and its peers if the `report` from a process of the node `peer` shows a second
+    /// cluster. Raises the alert if only that process's account speaks for one.
+    fn look_for_fork(&mut self, host: HostId, peer: usize, report: Report) {
+        let own = &self.hosts[host];
+        let is_proven = match own.lineage(report) {
+            Lineage::Shared => Some(false),
+            Lineage::ForkedWithWrites => Some(true),
+            Lineage::ForkedWithoutWrites => Some(own.disk.unverified.is_some()),
+            Lineage::Ahead(index) => self.leader_index(host).map(|end| end < index),
+            Lineage::Forgotten => None,
         };
 
-        if is_proven && theirs.has_forked_from(own) && self.follows(host, Clause::ForksStop) {
-            self.hosts[host].disk.diverged_from.get_or_insert(node(peer));
+        let is_suspected = is_proven.is_none() && report.account == Some(true);
+        let trusts_account = own.release == Release::V0_10
+            && !self.config.ignores_accounts
+            && own.lineage(report) == Lineage::Forgotten;
+        self.has_alerted |= is_suspected && own.release == Release::Current;
+
+        let must_stop = is_proven == Some(true) || (is_suspected && trusts_account);
+        if must_stop && self.follows(host, Clause::ForksStop) {
+            self.hosts[host].disk.diverged_from.get_or_insert(peer);
             self.process_mut(host).has_found_fork = true;
         }
     }
@@ -244,8 +261,7 @@ impl World {
     fn counts(&mut self, host: HostId, peer: HostId) -> bool {
         let witnessed = self.hosts[host].disk.witnessed[node(peer)];
         let issued = self.hosts[peer].disk.issued[node(host)];
-        let has_other_log = self.config.compares_logs
-            && self.hosts[peer].disk.has_forked_from(&self.hosts[host].disk);
+        let has_other_log = self.hosts[host].sees_other_log(self.report(peer, host));
         let could_take_part = self.is_fit(peer) || (self.sees_quorum[host] && !has_other_log);
         let has_probation = self.follows(host, Clause::Probation);
         let is_fenced = self.hosts[host].disk.is_fenced;
@@ -268,19 +284,17 @@ impl World {
 
     fn receive(&mut self, host: HostId, peer: HostId) {
         let time = self.time;
-        let counts = self.hosts[host].release != Release::Current || self.counts(host, peer);
+        let counts = self.hosts[host].release < Release::V0_10 || self.counts(host, peer);
         let theirs = &self.hosts[peer].disk;
         let issued = theirs.issued[node(host)];
         let witnessed = theirs.witnessed[node(host)];
-        let has_diverged = theirs.diverged_from == Some(node(host))
-            || self.process(peer).has_found_fork
-            || theirs.has_forked_from(&self.hosts[host].disk);
+        let has_diverged = self.hosts[host].sees_other_log(self.report(peer, host));
+
+        let is_verified = witnessed == self.hosts[host].disk.issued[node(peer)];
+        self.process_mut(host).verified_by[node(peer)] |= is_verified && witnessed.time == time;
 
         let disk = &mut self.hosts[host].disk;
         disk.check(node(peer), witnessed);
-        if witnessed == disk.issued[node(peer)] && witnessed.time == time {
-            disk.unverified_by[node(peer)] = false;
-        }
         disk.issue(node(peer), time);
 
         if counts {
@@ -291,7 +305,7 @@ impl World {
             self.have_copies_acted |=
                 self.config.copies_reach_moved && is_copy(host) && is_copy(peer);
         } else if issued.round > disk.witnessed[node(peer)].round {
-            self.look_for_fork(host, peer);
+            self.look_for_fork(host, node(peer), self.report(peer, host));
         }
     }
 }

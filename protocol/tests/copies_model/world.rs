@@ -2,7 +2,7 @@
 
 use std::array::from_fn;
 
-use super::host::{Disk, Entry, HOSTS, Host, HostId, NODES, Process, Release, is_copy, node};
+use super::host::{Disk, Entry, HOSTS, Host, HostId, Kind, Process, Release, is_copy, node};
 use super::rule::Clause;
 
 /// Enough rounds of handshakes, reports and replication for the effects of an event to spread.
@@ -15,8 +15,10 @@ pub(crate) struct Config {
     pub(crate) moved: Release,
     pub(crate) copies: Release,
     pub(crate) copies_reach_moved: bool,
-    /// Whether a witness still has the checksums to compare its log with that of a copy.
-    pub(crate) compares_logs: bool,
+    /// Makes 0.10.0 the control that the current rule must equal in safety.
+    pub(crate) ignores_accounts: bool,
+    /// Has the copies refused for their version even if they run the cluster's release.
+    pub(crate) outdates_copies: bool,
     /// The part of the current rule that is left out, to show that it is needed.
     pub(crate) without: Option<Clause>,
 }
@@ -26,13 +28,19 @@ pub(crate) enum Event {
     /// Starts or restarts the hosts in this set of bits.
     Start(u8),
     Stop(u8),
+    /// Stops hosts under traffic, so that they have yet to apply their last entry.
+    SwitchOff(u8),
     /// Cuts every link between two sets of hosts.
     Cut(u8, u8),
     Heal(u8, u8),
     /// Gives a stopped former host a new copy of its node's disk.
     Copy(HostId),
+    /// Restarts the node of this former host from the former host's disk.
+    Revert(HostId),
     /// The client sends its payment to this host.
     Pay(HostId),
+    /// Other clients send so many requests to this host that its quorum forgets its checksums.
+    Serve(HostId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -49,6 +57,12 @@ pub(crate) struct World {
     /// Whether a copy has acknowledged an entry. If the moved nodes can meet the copies, it also
     /// counts that one copy has witnessed the other: that is all they would learn of such entries.
     pub(crate) have_copies_acted: bool,
+    /// Whether any process has raised the alert about a copy's account.
+    pub(crate) has_alerted: bool,
+    /// The log after the latest commit of any quorum. Only the properties may read it.
+    history: Vec<Entry>,
+    /// Whether one quorum has lacked an entry that another has committed.
+    pub(crate) has_forked: bool,
 }
 
 pub(crate) fn members(set: u8) -> impl Iterator<Item = HostId> {
@@ -82,6 +96,9 @@ impl World {
             time: 0,
             has_executed: false,
             have_copies_acted: false,
+            has_alerted: false,
+            history: Vec::new(),
+            has_forked: false,
         };
         world.apply(Event::Start(0b00111), false);
         world
@@ -93,10 +110,13 @@ impl World {
         match event {
             Event::Start(hosts) => members(hosts).for_each(|host| self.start(host)),
             Event::Stop(hosts) => members(hosts).for_each(|host| self.stop(host)),
+            Event::SwitchOff(hosts) => self.switch_off(hosts),
             Event::Cut(one, other) => self.set_links(one, other, true),
             Event::Heal(one, other) => self.set_links(one, other, false),
             Event::Copy(host) => self.hosts[host].disk = self.hosts[node(host)].disk.clone(),
+            Event::Revert(host) => self.revert(host),
             Event::Pay(host) => self.pay(host),
+            Event::Serve(host) => self.serve(host),
         }
 
         let mut pairs =
@@ -114,6 +134,7 @@ impl World {
                 pairs.iter().for_each(|(one, other)| self.shake_hands(*one, *other));
             }
             pairs.iter().for_each(|(one, other)| self.exchange_reports(*one, *other));
+            (0..HOSTS).for_each(|host| self.hosts[host].open(node(host)));
             self.replicate();
         }
     }
@@ -121,10 +142,24 @@ impl World {
     fn start(&mut self, host: HostId) {
         self.stop(host);
         let Host { disk, process, .. } = &mut self.hosts[host];
-        *process = Some(Process { started: self.time, ..Process::default() });
-        if !disk.has_payment() && !disk.is_fenced {
-            disk.unverified_by = [true; NODES];
+        let oldest_checksum = disk.applied;
+        *process = Some(Process { started: self.time, oldest_checksum, ..Process::default() });
+    }
+
+    fn switch_off(&mut self, hosts: u8) {
+        let quorum = members(hosts).find_map(|host| self.quorum_of(host));
+        if let Some(quorum) = quorum {
+            self.commit(quorum, Kind::Traffic);
+            members(quorum & hosts).for_each(|host| self.hosts[host].disk.applied -= 1);
         }
+        members(hosts).for_each(|host| self.stop(host));
+    }
+
+    fn revert(&mut self, former: HostId) {
+        self.hosts[node(former)].disk = self.hosts[former].disk.clone();
+        self.start(node(former));
+        // The original is gone, and a copy has its place.
+        self.have_copies_acted = true;
     }
 
     fn stop(&mut self, host: HostId) {
@@ -203,8 +238,22 @@ impl World {
             && !self.hosts[host].disk.has_payment()
         {
             self.has_executed = true;
-            self.commit(quorum, true);
+            self.commit(quorum, Kind::Payment);
         }
+    }
+
+    fn serve(&mut self, host: HostId) {
+        let Some(quorum) = self.quorum_of(host) else { return };
+        self.commit(quorum, Kind::Traffic);
+        for member in members(quorum) {
+            let Host { disk, process, .. } = &mut self.hosts[member];
+            process.as_mut().unwrap().oldest_checksum = disk.applied;
+        }
+    }
+
+    /// The end of the log, if a leader confirms it to `host`.
+    pub(crate) fn leader_index(&self, host: HostId) -> Option<usize> {
+        self.quorum_of(host).map(|quorum| self.longest_log(quorum).len())
     }
 
     /// Whether a retry of the payment would execute, at any host.
@@ -219,22 +268,55 @@ impl World {
         logs.max_by_key(|log| log.last().map(|entry| entry.time)).unwrap()
     }
 
-    fn commit(&mut self, quorum: u8, is_payment: bool) {
+    fn commit(&mut self, quorum: u8, kind: Kind) {
         let mut log = self.longest_log(quorum).clone();
-        log.push(Entry { time: self.time, quorum, is_payment });
-        members(quorum).for_each(|host| self.hosts[host].disk.log.clone_from(&log));
+        self.has_forked |= log != self.history;
+        log.push(Entry { time: self.time, quorum, kind });
+        self.spread(quorum, &log);
+        self.history = log;
+    }
+
+    fn spread(&mut self, quorum: u8, log: &[Entry]) {
+        for host in members(quorum) {
+            self.hosts[host].disk.follow(log);
+            self.hosts[host].disk.quorum = quorum;
+        }
         self.have_copies_acted |= members(quorum).any(is_copy);
     }
 
-    /// Lets each new quorum elect a leader, and fenced processes catch up from a quorum.
-    fn replicate(&mut self) {
-        let quorums: [Option<u8>; HOSTS] = from_fn(|host| self.quorum_of(host));
-        for (host, quorum) in quorums.into_iter().enumerate() {
-            let last = self.hosts[host].disk.log.last().map(|entry| entry.quorum);
-            if let Some(quorum) = quorum.filter(|quorum| last != Some(*quorum)) {
-                self.commit(quorum, false);
+    /// A leader sends its log to a follower, which so finds a fork that no checksum reaches.
+    fn check_leaders(&mut self) {
+        for (leader, follower) in (0..HOSTS).flat_map(|one| (0..HOSTS).map(move |to| (one, to))) {
+            let is_forked = self.trust_each_other(leader, follower)
+                && self.hosts[follower].disk.has_forked_from(&self.hosts[leader].disk);
+            if is_forked && self.quorum_of(leader).is_some() {
+                self.hosts[follower].disk.diverged_from.get_or_insert(node(leader));
             }
         }
+    }
+
+    /// Lets each new quorum find a leader, and fenced processes catch up from a quorum.
+    fn replicate(&mut self) {
+        self.check_leaders();
+
+        let quorums: [Option<u8>; HOSTS] = from_fn(|host| self.quorum_of(host));
+        for (host, quorum) in quorums.into_iter().enumerate() {
+            let Some(quorum) = quorum else { continue };
+            let has_tail =
+                |host: HostId| self.hosts[host].disk.applied < self.hosts[host].disk.log.len();
+            let disk = &self.hosts[host].disk;
+            let is_in_step = disk.quorum == quorum && disk.log == *self.longest_log(quorum);
+            if members(quorum).all(has_tail) {
+                // Their leader resumes its term, which takes no entry.
+                let log = self.longest_log(quorum).clone();
+                self.spread(quorum, &log);
+            } else if has_tail(host) || !is_in_step {
+                self.commit(quorum, Kind::Election);
+            }
+        }
+        let is_behind = |quorum: u8| *self.longest_log(quorum) != self.history;
+        let is_any_behind = quorums.into_iter().flatten().any(is_behind);
+        self.has_forked |= is_any_behind;
 
         for host in 0..HOSTS {
             let peers = || (0..HOSTS).filter(|peer| self.is_connected[host][*peer]);
@@ -245,9 +327,11 @@ impl World {
             let disk = &self.hosts[host].disk;
             if let Some(leader) = leader.filter(|_| disk.is_fenced && disk.diverged_from.is_none())
             {
-                self.hosts[host].disk.log = self.hosts[leader].disk.log.clone();
-                self.hosts[host].disk.is_fenced = false;
-                self.hosts[host].disk.unverified_by = [false; NODES];
+                let log = self.hosts[leader].disk.log.clone();
+                let disk = &mut self.hosts[host].disk;
+                disk.follow(&log);
+                disk.is_fenced = false;
+                disk.unverified = None;
                 self.have_copies_acted |= is_copy(host);
             }
         }
@@ -256,6 +340,7 @@ impl World {
     /// Whether `host` refuses `peer` because the cluster has activated a later feature version.
     pub(crate) fn is_outdated(&self, host: HostId, peer: HostId) -> bool {
         let active = self.config.witness.min(self.config.moved);
-        !is_copy(host) && self.hosts[peer].release < active
+        let is_older = self.hosts[peer].release < active;
+        !is_copy(host) && (is_older || (is_copy(peer) && self.config.outdates_copies))
     }
 }
