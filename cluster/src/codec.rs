@@ -81,6 +81,7 @@
 //! | [`HEALTH`], [`HEALTH_WITH_PAUSES`] | `health::Report` | between processes |
 //! | [`HEALTH_WITH_STORAGE`] | a kind of storage, then a report | to a process that requests it |
 //! | [`HEALTH_WITH_DUPLICATES`] | rejected processes, then the above | likewise |
+//! | [`HEALTH_ENVELOPE`] | the above, and a section for each later field | likewise |
 //! | [`STORAGE_REPORT`] | `capacity::StorageReport` | between processes |
 //! | [`WIPE_RECEIPT`] | `control::wipes::Receipt` | file `wiped` of a data directory |
 //! | [`WIPED`] | `control::wipes::Wipe` | between processes |
@@ -251,6 +252,7 @@ pub(crate) const HEALTH: u8 = 1;
 pub(crate) const HEALTH_WITH_PAUSES: u8 = 2;
 pub(crate) const HEALTH_WITH_STORAGE: u8 = 3;
 pub(crate) const HEALTH_WITH_DUPLICATES: u8 = 4;
+pub(crate) const HEALTH_ENVELOPE: u8 = 5;
 pub(crate) const STORAGE_REPORT: u8 = 1;
 pub(crate) const WIPE_RECEIPT: u8 = 1;
 pub(crate) const WIPED: u8 = 1;

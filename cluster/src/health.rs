@@ -37,7 +37,7 @@ use self::traffic::Traffic;
 use crate::clock;
 use crate::control::ControlPlane;
 use crate::router::Router;
-use crate::transport::{Duplicate, Reply};
+use crate::transport::{Duplicate, Reply, UnverifiedCopy};
 use crate::types::{NodeId, ShardId};
 
 /// How often the reports of shard leaders are refreshed for readiness.
@@ -113,6 +113,11 @@ impl Health {
         let reports = self.reports();
         let all = BTreeSet::from_iter(reports.values().flat_map(|report| &report.duplicates));
         all.into_iter().cloned().collect()
+    }
+
+    /// The copies that any node has reported.
+    pub(crate) fn unverified_copies(&self) -> Vec<UnverifiedCopy> {
+        self.reports().values().flat_map(|report| report.unverified_copies.clone()).collect()
     }
 
     /// Why this process is not ready. Causes come before their symptoms.

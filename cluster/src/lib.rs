@@ -69,7 +69,7 @@ pub mod internal {
     pub use crate::capacity::{DefaultQuotas, Pressure, StorageReport, StorageUse, TenantUse};
     pub use crate::client::capacity::{set_default_quotas, storage_reports};
     pub use crate::client::ephemeral::{ephemeral_storage, report_ephemeral_storage};
-    pub use crate::client::faults::{duplicates, has_former_leader, node_fault};
+    pub use crate::client::faults::{duplicates, has_former_leader, node_fault, unverified_copies};
     pub use crate::client::queue_use::{QueueUse, queue_reader};
     pub use crate::client::reports::received_reports;
     pub use crate::client::scan::ScanPage;
@@ -86,7 +86,7 @@ pub mod internal {
     pub use crate::router::{COMPLETION_TIMEOUT, ClaimError};
     pub use crate::runtime::memory::{set_memory_limit, total as total_memory};
     pub use crate::runtime::metric_catalog::MetricCatalog;
-    pub use crate::transport::Duplicate;
+    pub use crate::transport::{Duplicate, UnverifiedCopy};
 }
 
 /// The log targets of the storage engine, whose warnings and errors operators need to see.

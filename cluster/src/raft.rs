@@ -84,7 +84,9 @@ pub(crate) use self::head::Head;
 pub(crate) use self::inbound::Inbound;
 pub(crate) use self::indeterminate::Transitions;
 use self::integrity::Gate;
-pub(crate) use self::integrity::{Fault, Integrity, Report as IntegrityReport, Standing};
+pub(crate) use self::integrity::{
+    Fault, ForkCheck, Integrity, Report as IntegrityReport, Standing,
+};
 pub(crate) use self::leadership::Leadership;
 use self::log_store::LogStore;
 use self::match_hints::MatchHints;

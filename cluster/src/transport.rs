@@ -52,7 +52,7 @@ use crate::types::{NodeId, ShardId};
 
 #[cfg(feature = "testing")]
 pub(crate) use self::formats::format;
-pub use self::processes::Duplicate;
+pub use self::processes::{Duplicate, UnverifiedCopy};
 pub(crate) use self::processes::{Processes, SuspectId};
 pub(crate) use self::refusals::Refusal;
 pub(crate) use self::tcp::TcpTransport;

@@ -319,6 +319,13 @@ groups:
           summary: "Replicas on {{ $labels.instance }} disagree with their peers"
           runbook_url: docs/operations/runbook.md#oncegatediverged
 
+      - alert: OncegateUnverifiedCopy
+        expr: oncegate_unverified_copies > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "A copy of node {{ $labels.peer }} may have served keys that you must import"
+          runbook_url: docs/operations/runbook.md#oncegateunverifiedcopy
+
       - alert: OncegateReplicaRebuilt
         expr: increase(oncegate_replicas_rebuilt_total[1h]) > 0
         labels: { severity: warning }

@@ -343,6 +343,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: oncegate_unverified_copies{job="j",instance="a",peer="2"}
+        values: 0x10 1x120
+    alert_rule_test:
+      - { alertname: OncegateUnverifiedCopy, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateUnverifiedCopy
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: j, instance: a, peer: "2" }
+            exp_annotations:
+              summary: A copy of node 2 may have served keys that you must import
+              runbook_url: docs/operations/runbook.md#oncegateunverifiedcopy
+
+  - interval: 1m
+    input_series:
       - series: oncegate_clock_offset_seconds{job="j",instance="a"}
         values: 0.01x10 -0.2x120
     alert_rule_test:

@@ -1,7 +1,7 @@
 //! What the nodes' health reports say about each node. These functions read only memory.
 
 use super::Client;
-use crate::transport::Duplicate;
+use crate::transport::{Duplicate, UnverifiedCopy};
 use crate::types::{NodeId, ShardId};
 
 /// Why `node` cannot be relied on, and the next step. The phrase follows the words "node N".
@@ -12,6 +12,11 @@ pub fn node_fault(client: &Client, node: NodeId) -> Option<String> {
 /// The node IDs that two running processes use.
 pub fn duplicates(client: &Client) -> Vec<Duplicate> {
     client.health().duplicates()
+}
+
+/// The copies that may have served as a second cluster, although no checksum shows it.
+pub fn unverified_copies(client: &Client) -> Vec<UnverifiedCopy> {
+    client.health().unverified_copies()
 }
 
 /// Whether the known leader of `shard` is only the last one before an outage.

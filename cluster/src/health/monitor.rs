@@ -188,8 +188,17 @@ impl Monitor {
         let connected = router.transport().connected();
         let ephemeral_storage = self.state().ephemeral_storage;
         let duplicates = router.transport().processes().duplicates();
+        let unverified_copies = router.transport().processes().unverified_copies();
         let replicas = replicas.collect();
-        Report { fault, connected, replicas, is_slow, ephemeral_storage, duplicates }
+        Report {
+            fault,
+            connected,
+            replicas,
+            is_slow,
+            ephemeral_storage,
+            duplicates,
+            unverified_copies,
+        }
     }
 
     fn stall(&self, id: ShardId, contact_within: Duration) -> Option<Stall> {

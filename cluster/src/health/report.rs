@@ -9,14 +9,14 @@ use super::ephemeral::EphemeralStorage;
 use crate::codec::{self, CodecError};
 use crate::features::HEALING;
 use crate::transport::rpc::{NO_SHARD, Opcode};
-use crate::transport::{CallError, Duplicate, Request, Transport};
+use crate::transport::{CallError, Duplicate, Request, Transport, UnverifiedCopy};
 use crate::types::{NodeId, ShardId};
 
 /// A report is built from memory, so this covers only the round trip.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A request names the newest format that its sender reads. Earlier releases ignore that.
-const REQUEST: &[u8] = &[codec::HEALTH_WITH_DUPLICATES];
+const REQUEST: &[u8] = &[codec::HEALTH_ENVELOPE];
 
 /// A node's view of itself. Faults are phrases that follow the words "node N".
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -35,7 +35,18 @@ pub(crate) struct Report {
     /// The processes that it rejects. Encoded before the storage, if there are any.
     #[serde(skip)]
     pub(super) duplicates: Vec<Duplicate>,
+    /// The copies that it has raised an alert about. Encoded in an [`Envelope`], if there are any.
+    #[serde(skip)]
+    pub(super) unverified_copies: Vec<UnverifiedCopy>,
 }
+
+/// A report in one of the earlier formats, and the fields that those lack.
+struct Envelope {
+    report: Vec<u8>,
+    unverified_copies: Vec<UnverifiedCopy>,
+}
+
+protocol::envelope! { struct Envelope { report; 1 @ 16 => unverified_copies } }
 
 /// The state of one replica.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -69,6 +80,15 @@ impl Report {
 
     /// Encodes the report in a format that the sender of `request` reads.
     pub(super) fn respond(&self, version: u16, request: &[u8]) -> Vec<u8> {
+        let report = self.encode_with_duplicates(version, request);
+        if self.unverified_copies.is_empty() || request.first() < Some(&codec::HEALTH_ENVELOPE) {
+            return report;
+        }
+        let envelope = Envelope { report, unverified_copies: self.unverified_copies.clone() };
+        codec::encode(codec::HEALTH_ENVELOPE, &envelope)
+    }
+
+    fn encode_with_duplicates(&self, version: u16, request: &[u8]) -> Vec<u8> {
         let report = self.encode(version);
         let reads_storage = request.first() >= Some(&codec::HEALTH_WITH_STORAGE);
         let report = match self.ephemeral_storage.filter(|_| reads_storage) {
@@ -83,6 +103,14 @@ impl Report {
     }
 
     fn from_response(bytes: &[u8]) -> Result<Self, CodecError> {
+        if codec::version_of(bytes) != Some(codec::HEALTH_ENVELOPE) {
+            return Self::decode_with_duplicates(bytes);
+        }
+        let Envelope { report, unverified_copies } = codec::decode(codec::HEALTH_ENVELOPE, bytes)?;
+        Ok(Self { unverified_copies, ..Self::decode_with_duplicates(&report)? })
+    }
+
+    fn decode_with_duplicates(bytes: &[u8]) -> Result<Self, CodecError> {
         if codec::version_of(bytes) != Some(codec::HEALTH_WITH_DUPLICATES) {
             return Self::decode_with_storage(bytes);
         }
@@ -149,6 +177,18 @@ mod tests {
 
         let received = Report::from_response(&report.respond(HEALING, REQUEST)).unwrap();
         assert_eq!(received.duplicates, report.duplicates);
+    }
+
+    #[test]
+    fn unverified_copies_are_sent_only_to_a_process_that_requests_them() {
+        let copy = UnverifiedCopy { node: NodeId(2), address: "a".into(), witness: NodeId(1) };
+        let report = Report { unverified_copies: vec![copy], is_slow: true, ..Report::default() };
+        let released = report.respond(HEALING, &[codec::HEALTH_WITH_DUPLICATES]);
+        assert_eq!(released, report.encode(HEALING));
+
+        let received = Report::from_response(&report.respond(HEALING, REQUEST)).unwrap();
+        assert_eq!(received.unverified_copies, report.unverified_copies);
+        assert!(received.is_slow);
     }
 
     #[test]

@@ -11,13 +11,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use super::witness::replicas;
+use super::witness::{self, replicas};
 use crate::clock;
-use crate::raft::{Integrity, IntegrityReport, Replica};
+use crate::raft::{ForkCheck, Integrity, IntegrityReport};
 use crate::router::Router;
 use crate::runtime::task;
 use crate::timings::AGE_MAX;
-use crate::transport::{Caller, Reply};
+use crate::transport::{Caller, Reply, SuspectId};
 use crate::types::{NodeId, ShardId};
 
 /// How long a comparison waits for a leader, if the other process is ahead of this node.
@@ -44,7 +44,7 @@ pub(super) fn serve(
 
     // Its raised number proves that the fence is on its disk.
     task::spawn(async move {
-        check_for_fork(&integrity, &router, from.node, &report).await;
+        check_for_fork(&integrity, &router, from.node, from.suspect, &report).await;
         let has_found_fork = integrity.has_found_fork();
         if let Some(suspect) = from.suspect.filter(|_| !has_found_fork) {
             router.transport().processes().conclude_examination(suspect);
@@ -53,33 +53,45 @@ pub(super) fn serve(
         sleep(PACE).await;
         // Either cluster may be the real one. The process stays, to stop the other one too.
         if has_found_fork {
-            let report = integrity.report(from.node, &replicas(&router));
+            let report = witness::report(&integrity, &router, from.node, from.version);
             reply.send(report.encode(version).into());
         }
     });
 }
 
-/// Stops the shards in which the sender of `report` may hold keys that this cluster lacks.
+/// Stops the shards in which the checksums show that the sender of `report` has keys that this
+/// cluster lacks. Where they cannot tell, its own account raises an alert.
 pub(super) async fn check_for_fork(
     integrity: &Integrity,
     router: &Router,
     peer: NodeId,
+    suspect: Option<SuspectId>,
     report: &IntegrityReport,
 ) {
+    // Another process may have the seat once the checks have ended.
+    let processes = router.transport().processes();
+    let address = processes.address_of(peer, suspect);
+
     let began = clock::now();
-    let check = |id: ShardId, replica: Replica| async move {
+    let check = |id: ShardId| async move {
+        let Some(replica) = router.replica(id) else { return ForkCheck::OutOfReach };
         loop {
             // A confirmation is at most `AGE_MAX` old, so by then it is newer than the report.
             let waited = clock::now() - began;
             let leader_index = confirmed_index(router, id).filter(|_| waited > AGE_MAX);
-            let is_decided = integrity.check_for_fork(peer, report, &replica, leader_index);
-            if is_decided || waited >= LEADER_TIMEOUT {
-                return;
+            let result = integrity.check_for_fork(peer, report, &replica, leader_index);
+            if result != ForkCheck::AwaitsLeader || waited >= LEADER_TIMEOUT {
+                return result;
             }
             sleep(POLL).await;
         }
     };
-    join_all(router.groups().filter_map(|id| Some(check(id, router.replica(id)?)))).await;
+    let results = join_all(report.shards().map(check).collect::<Vec<_>>()).await;
+
+    let is_decided = results.iter().all(|result| *result == ForkCheck::Decided);
+    if report.admits_unverified_grants() && !is_decided {
+        processes.report_unverified(peer, address);
+    }
 }
 
 /// Whether the sender of `report` is no longer fenced, or could catch up from a quorum.

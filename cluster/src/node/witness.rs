@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Inner, examination};
 use crate::clock;
-use crate::features::RELEASE_0_10;
+use crate::features::{BASELINE, RELEASE_0_10};
 use crate::raft::{Fault, Integrity, IntegrityReport, Leadership, Replica, Standing};
 use crate::router::{Router, fetch_confirmation};
 use crate::runtime::metric_names;
@@ -84,7 +84,8 @@ pub(super) fn serve(
         if standing == Standing::OnProbation {
             sleep(examination::PACE).await;
         }
-        reply.send(report(&integrity, &router, peer));
+        let report = report(&integrity, &router, peer, from.version);
+        reply.send(report.encode(router.features.active()).into());
     });
 }
 
@@ -146,15 +147,24 @@ async fn exchange(inner: &Inner, peer: NodeId) -> Result<(), CallError> {
         return Err(CallError::NotSent);
     }
 
-    let body = report(integrity, router, peer);
+    let version = inner.transport.processes().version_of(peer).unwrap_or(BASELINE);
+    let body = report(integrity, router, peer, version).encode(router.features.active()).into();
     let request = Request { kind: Opcode::Witness.into(), shard: ShardId::NODE, body };
     let process = inner.transport.processes().accepted(peer);
     let response = inner.transport.call(peer, request, REPORT_TIMEOUT).await?;
     receive(integrity, router, peer, process, &response).await.map(drop).ok_or(CallError::Lost)
 }
 
-fn report(integrity: &Integrity, router: &Router, peer: NodeId) -> Bytes {
-    integrity.report(peer, &replicas(router)).encode(router.features.active()).into()
+/// Builds the report for a process of `peer` that has this wire `version`.
+pub(super) fn report(
+    integrity: &Integrity,
+    router: &Router,
+    peer: NodeId,
+    version: u16,
+) -> IntegrityReport {
+    let mut report = integrity.report(peer, &replicas(router));
+    integrity.withhold_account(&mut report, version);
+    report
 }
 
 /// Takes a report from the `process` that this node has accepted for `peer`.
@@ -181,7 +191,7 @@ async fn receive(
     // A failed log is reported by its own task.
     integrity.receive(peer, &report, standing, &replicas(router)).await.ok()?;
     if standing == Standing::OnProbation {
-        examination::check_for_fork(integrity, router, peer, &report).await;
+        examination::check_for_fork(integrity, router, peer, None, &report).await;
     }
     Some(standing)
 }
@@ -229,12 +239,14 @@ async fn supervise(inner: &Inner) {
 
 async fn watch_replicas(inner: &Inner) {
     let integrity = &inner.starter.integrity;
+    let mut shown_peers = BTreeSet::new();
     loop {
         if take_override(inner, "accept-rollback").await {
             integrity.accept_rollback();
         }
         if take_override(inner, "accept-divergence").await {
             integrity.accept_divergence();
+            inner.transport.processes().dismiss_unverified();
         }
         integrity.review_announcements(&replicas(&inner.router));
         let is_member = |peer| inner.router.is_member(peer) != Some(false);
@@ -252,7 +264,22 @@ async fn watch_replicas(inner: &Inner) {
         let labels = [("node", inner.config.id.to_string())];
         metrics::gauge!(metric_names::ROLLED_BACK, &labels).set(rolled_back);
         metrics::gauge!(metric_names::DIVERGED, &labels).set(diverged);
+        show_unverified_copies(inner, &mut shown_peers);
         sleep(POLL).await;
+    }
+}
+
+/// Sets a gauge for each of the `peers`. Former members stay among them, so that theirs can clear.
+fn show_unverified_copies(inner: &Inner, peers: &mut BTreeSet<NodeId>) {
+    let copies = inner.transport.processes().unverified_copies();
+    let own = inner.config.id;
+    peers.extend(inner.router.metadata().nodes.keys().copied());
+    peers.extend(copies.iter().map(|copy| copy.node));
+
+    for peer in peers.iter().filter(|peer| **peer != own) {
+        let count = copies.iter().filter(|copy| copy.node == *peer).count();
+        let labels = [("node", own.to_string()), ("peer", peer.to_string())];
+        metrics::gauge!(metric_names::UNVERIFIED_COPIES, &labels).set(count as f64);
     }
 }
 

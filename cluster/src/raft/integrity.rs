@@ -5,16 +5,18 @@
 //! exchanges a [`Report`] before any Raft request, and periodically afterwards.
 //!
 //! - `ledger` is the durable state, with the serial numbers that reveal a rollback.
+//! - `acknowledged` reveals a rollback that is too short for those numbers.
 //! - `deferral` spares a slow disk the numbers that would protect nothing.
 //! - `gate` decides which Raft requests a replica may send and serve.
 //! - `rejoin` brings a rolled-back replica back.
 //! - `probation` keeps a rolled-back copy from fencing its original.
-//! - `forks` stops the originals if their copies have served as a second cluster.
+//! - `forks` finds out whether copies have served as a second cluster.
 //! - `announced` protects the entries that a restarted follower may have answered for.
 //! - `divergence` finds replicas that disagree on committed state, which is what a rollback without
 //!   a witness leads to.
 //! - `dispute` lets a majority outvote a replica whose records are damaged.
 
+mod acknowledged;
 mod announced;
 mod deferral;
 mod dispute;
@@ -38,6 +40,7 @@ use self::deferral::Deferral;
 use self::dispute::Verdicts;
 use self::divergence::Comparison;
 pub(super) use self::divergence::{Checksums, contradicts};
+pub(crate) use self::forks::ForkCheck;
 pub(super) use self::gate::Gate;
 pub(super) use self::ledger::Ledger;
 use self::ledger::Serials;
@@ -106,6 +109,8 @@ struct State {
     announcements: Announcements,
     /// The shards in which this process has found a second cluster.
     forks: BTreeSet<ShardId>,
+    /// Whether this process has logged that it keeps its account from a peer.
+    has_withheld_account: bool,
     /// The peers whose last report said that they have stopped a replica because of this node.
     stopped: BTreeSet<(ShardId, NodeId)>,
 }
@@ -121,6 +126,8 @@ struct Session {
     deferral: Option<Deferral>,
     /// Since when the peer has been fenced and could have taken part.
     on_probation_since: Option<Instant>,
+    /// By group: the last entry that this node acknowledged to the peer before a known rollback.
+    written_off: BTreeMap<ShardId, LogId>,
 }
 
 impl Integrity {
@@ -149,6 +156,7 @@ impl Integrity {
             accusers,
             announcements: Announcements::default(),
             forks: BTreeSet::new(),
+            has_withheld_account: false,
             stopped: BTreeSet::new(),
         };
         Ok(Arc::new(Self { fencing: Mutex::default(), log, state: Mutex::new(state) }))
@@ -220,14 +228,7 @@ impl Integrity {
             serials.issued = 0;
         }
 
-        let mut lost_entries = false;
-        for replica in replicas {
-            let Some(group) = report.groups.get(&replica.shard.0) else { continue };
-            // A leader keeps reporting lost entries until it has sent them again.
-            if !self.is_verified(peer) && Fault::allows_raft(replica.fault()) {
-                lost_entries |= replica.has_lost(group.acknowledged.map(Into::into)).await?;
-            }
-        }
+        let lost_entries = self.has_lost_entries(peer, report, replicas).await?;
         {
             let _one_at_a_time = self.fencing.lock().expect("no holder panics");
             if lost_entries || self.lock().ledger.has_forgotten(peer, serials.witnessed) {
@@ -267,8 +268,9 @@ impl Integrity {
                 false => state.ledger.advance(peer, received.issued),
             };
             let session = state.sessions.entry(peer).or_default();
-            session.verified |=
-                received.witnessed >= *session.first_issued.get_or_insert(serials.issued);
+            let first_issued = *session.first_issued.get_or_insert(serials.issued);
+            session.verified |= received.witnessed >= first_issued
+                && !state.ledger.predates_rollback(received.witnessed);
         });
         synced.await.map_err(io::Error::other)??;
 
@@ -355,6 +357,9 @@ impl Integrity {
             state.ledger.roll_back(witnessed, (0..state.shards).chain([ShardId::META.0]));
             state.fenced_at = clock::now();
             state.targets.clear();
+
+            // No peer may lead this node before it has stored a raised number. See `acknowledged`.
+            state.sessions.values_mut().for_each(|session| session.verified = false);
         });
         metrics::counter!(metric_names::ROLLBACKS).increment(1);
     }

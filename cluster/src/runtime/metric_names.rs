@@ -39,6 +39,7 @@ pub(crate) const TENANT_BYTES: &str = "oncegate_tenant_bytes";
 pub(crate) const QUOTA_USAGE: &str = "oncegate_quota_usage_ratio";
 pub(crate) const STORAGE_REFUSALS: &str = "oncegate_storage_refusals_total";
 pub(crate) const ROLLED_BACK: &str = "oncegate_replicas_rolled_back";
+pub(crate) const UNVERIFIED_COPIES: &str = "oncegate_unverified_copies";
 pub(crate) const DIVERGED: &str = "oncegate_replicas_diverged";
 pub(crate) const CLOCK_OFFSET: &str = "oncegate_clock_offset_seconds";
 pub(crate) const CLOCK_STEP: &str = "oncegate_clock_step_seconds";

@@ -233,7 +233,14 @@ impl Identity {
         };
 
         let source = exchange.stream.source();
-        let meeting = Meeting { own: own.process, peer, theirs: theirs.process, source, outdated };
+        let meeting = Meeting {
+            own: own.process,
+            peer,
+            theirs: theirs.process,
+            version: hello.version,
+            source,
+            outdated,
+        };
         let judged = self.processes.judge(&meeting).await;
 
         let is_acceptor = matches!(exchange.role, Role::Acceptor);

@@ -9,12 +9,13 @@
 //! and its background work. `node::witness` also fences its data directory, so that a restart
 //! changes nothing. It keeps shaking hands, and returns once its peers have lost the other process.
 //!
-//! `protocol/tests/copies_model` compares this rule with those of 0.8.0 and 0.9.0.
+//! `protocol/tests/copies_model` compares this rule with those of earlier releases.
 
 mod seat;
 mod suspects;
+mod unverified;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -25,6 +26,7 @@ use tokio::time::{Instant, sleep};
 pub(super) use self::seat::Seat;
 pub(crate) use self::suspects::SuspectId;
 use self::suspects::Suspects;
+pub use self::unverified::UnverifiedCopy;
 use crate::runtime::metric_names::REFUSED;
 use crate::runtime::random;
 use crate::timings::{POLL_INTERVAL, ms};
@@ -53,8 +55,10 @@ const RANK: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// A running process repeats its handshake several times within this period.
 const RECENT: Duration = Duration::from_secs(4);
 
-/// The limit on the duplicates that a node reports.
+/// The limit on the duplicates, and on the unverified copies, that a node reports.
 const DUPLICATES_MAX: usize = 32;
+
+const UNKNOWN_ADDRESS: &str = "an unknown address";
 
 /// What a process says about itself in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +77,8 @@ pub(super) struct Meeting {
     pub(super) own: Option<Process>,
     pub(super) peer: NodeId,
     pub(super) theirs: Option<Process>,
+    /// The newest wire version that both support.
+    pub(super) version: u16,
     /// Where the peer's packets come from.
     pub(super) source: Option<IpAddr>,
     /// If the peer is a member whose release is too old for the cluster: the reason and the remedy.
@@ -123,11 +129,13 @@ struct State {
     is_verified: bool,
     suspects: Suspects,
     duplicates: BTreeMap<Duplicate, Instant>,
+    unverified: BTreeSet<UnverifiedCopy>,
 }
 
 struct Accepted {
     id: Option<u64>,
     address: String,
+    version: u16,
     seat: Seat,
     /// Whether its serial numbers count. Otherwise any other process may take its seat.
     is_witnessed: bool,
@@ -167,7 +175,7 @@ impl Meeting {
             }
             (Some(listener), _) => listener.to_string(),
             (None, Some(source)) => source.to_string(),
-            (None, None) => "an unknown address".to_owned(),
+            (None, None) => UNKNOWN_ADDRESS.to_owned(),
         }
     }
 }
@@ -185,8 +193,13 @@ impl State {
         }
 
         let seat = Seat::new(since);
-        let address = meeting.address();
-        let accepted = Accepted { id: meeting.id(), address, seat: seat.clone(), is_witnessed };
+        let accepted = Accepted {
+            id: meeting.id(),
+            address: meeting.address(),
+            version: meeting.version,
+            seat: seat.clone(),
+            is_witnessed,
+        };
         self.accepted.insert(meeting.peer, accepted);
         seat
     }
@@ -202,6 +215,7 @@ impl Processes {
             is_verified: false,
             suspects: Suspects::default(),
             duplicates: BTreeMap::new(),
+            unverified: BTreeSet::new(),
         };
         Self {
             node,
@@ -245,6 +259,11 @@ impl Processes {
     /// The ID of the process that this node accepts for `peer`, if it has presented one.
     pub(crate) fn accepted(&self, peer: NodeId) -> Option<u64> {
         self.lock().accepted.get(&peer)?.id
+    }
+
+    /// The wire version that this node shares with the process that it accepts for `peer`.
+    pub(crate) fn version_of(&self, peer: NodeId) -> Option<u16> {
+        Some(self.lock().accepted.get(&peer)?.version)
     }
 
     /// Sets whether the serial numbers of `peer` count, unless `process` has lost its seat.

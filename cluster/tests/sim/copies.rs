@@ -2,6 +2,8 @@
 //! reach each other, and the originals reach them.
 
 mod former_hosts;
+mod moves;
+mod overrides;
 
 use std::time::Duration;
 
@@ -96,6 +98,11 @@ impl Scene {
             copy.start().await.unwrap();
         }
         copies
+    }
+
+    /// How many copies the status of `node` names as a possible second cluster.
+    fn alerts(&self, node: usize) -> usize {
+        cluster::internal::unverified_copies(&self.client(node)).len()
     }
 
     async fn kill(&self, node: usize) {

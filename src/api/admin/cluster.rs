@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use axum::extract::{Request, State};
 use axum::response::Response;
 use cluster::features::{FeatureStatus, SUPPORTED};
-use cluster::internal::{duplicates, ephemeral_storage, has_former_leader, node_fault};
+use cluster::internal::{
+    duplicates, ephemeral_storage, has_former_leader, node_fault, unverified_copies,
+};
 use cluster::meta::{MemberState, Zones};
 use cluster::{
     Addresses, Client, ClusterTime, MemberStatus, NetworkStatus, NodeId, NodeStatus, ShardId,
@@ -100,6 +102,9 @@ pub(crate) struct NodeView<'a> {
     /// The further processes that run with its ID and a copy of its data directory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) duplicates: Vec<DuplicateView>,
+    /// Its copies that may have served keys as a second cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unverified_copies: Vec<UnverifiedCopyView>,
     /// `container_layer` or `tmpfs`, if its data directory is on storage that does not last.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ephemeral_storage: Option<String>,
@@ -116,6 +121,15 @@ pub(crate) struct NodeView<'a> {
 pub(crate) struct DuplicateView {
     pub(crate) accepted: String,
     pub(crate) rejected: String,
+}
+
+/// A fenced process whose grants could not be compared with those of the cluster.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct UnverifiedCopyView {
+    /// Its peer address.
+    pub(crate) address: String,
+    /// The node that has raised the alert.
+    pub(crate) witness: u64,
 }
 
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -238,6 +252,11 @@ fn add_reports(client: &Client, node: &mut NodeView<'_>) {
         .filter(|it| it.node == id)
         .map(|it| DuplicateView { accepted: it.accepted, rejected: it.rejected })
         .collect();
+    node.unverified_copies = unverified_copies(client)
+        .into_iter()
+        .filter(|copy| copy.node == id)
+        .map(|copy| UnverifiedCopyView { address: copy.address, witness: copy.witness.0 })
+        .collect();
 }
 
 /// `POST /v1/admin/cluster/transfer`: transfers a shard's leadership.
@@ -308,6 +327,7 @@ fn view<'a>(
         fit: member.fit,
         fault: None,
         duplicates: Vec::new(),
+        unverified_copies: Vec::new(),
         ephemeral_storage: None,
         standing: match member.standing {
             MemberState::Joining => "joining",

@@ -313,6 +313,7 @@ type NodeView = {
   region: string;
   replicas: number;
   standing: string;
+  unverified_copies?: Array<UnverifiedCopyView>;
   zone?: string | null;
 };
 
@@ -695,6 +696,11 @@ type TroubledLinkView = {
 type UnknownTerms = RefusalTerms & {
   on_unknown: string;
   resume_for_ms?: number | null;
+};
+
+type UnverifiedCopyView = {
+  address: string;
+  witness: number;
 };
 
 type UpstreamStats = {

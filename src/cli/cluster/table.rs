@@ -49,7 +49,17 @@ fn fault_notices(node: &NodeView<'_>) -> String {
             printable(&it.rejected)
         )
     });
-    fault.chain(duplicates).collect()
+    let unverified_copies = node.unverified_copies.iter().map(|copy| {
+        format!(
+            "POSSIBLE SECOND CLUSTER: a copy of node {id} at {} may have keys that this cluster \
+             lacks. If the copy has served requests, their keys can run again until you import \
+             them with `oncegate records import`. To clear this alert, run `touch \
+             DATA_DIR/accept-divergence` on node {}\n",
+            printable(&copy.address),
+            copy.witness
+        )
+    });
+    fault.chain(duplicates).chain(unverified_copies).collect()
 }
 
 fn certificate_notice(CertificateView { process, file, expires_at }: &CertificateView) -> String {

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{self, HttpResponse, Order};
-use crate::support::policy::policy;
+use crate::support::policy::{admin, policy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
 
@@ -27,7 +27,8 @@ struct Scenario {
 impl Scenario {
     async fn start() -> Self {
         let upstream = Upstream::start().await;
-        let cluster = Setup::new(policy(&["a"], ""), upstream.address).start().await;
+        let policy = policy(&["a"], &admin("ops", "operator"));
+        let cluster = Setup::new(policy, upstream.address).start().await;
         Self { cluster, upstream, completed: Vec::new() }
     }
 
@@ -226,6 +227,78 @@ fn an_operator_recovers_from_a_rolled_back_majority() {
         it.cluster.ready().await;
         it.assert_replayed(&[0, 1, 2]).await;
         assert!(!signal.exists(), "the override applies once");
+    });
+}
+
+/// A leader keeps reporting the entries that the copies have lost.
+#[test]
+fn accepted_rollback_holds_beside_a_witness_that_still_leads() {
+    run(async {
+        let mut it = Scenario::start().await;
+        it.complete_keys(0).await;
+        for node in [1, 2] {
+            it.cluster.kill(node);
+            it.copy(node);
+        }
+        [1, 2].into_iter().for_each(|node| it.cluster.start(node, &[]));
+        it.cluster.ready().await;
+        let transfer = format!("cluster transfer --shard 0 --to 1 --api {}", it.cluster.api(0));
+        until("node 0 leads", async || it.cluster.cli(&transfer).await.is_ok()).await;
+        it.complete_keys(0).await;
+
+        [1, 2].into_iter().for_each(|node| it.cluster.kill(node));
+        for node in [1, 2] {
+            it.start_from_copy(node);
+        }
+        for node in [1, 2] {
+            it.alarm(node, ROLLED_BACK).await;
+        }
+
+        fs::write(it.dir(1).join("accept-rollback"), "").unwrap();
+        it.cluster.ready().await;
+        it.assert_replayed(&[0, 1, 2]).await;
+    });
+}
+
+#[test]
+fn copy_with_unverified_grants_raises_an_alert_and_stops_nobody() {
+    run(async {
+        let mut it = Scenario::start().await;
+        let status = format!("cluster status --api {}", it.cluster.api(1));
+        // A node keeps its account only once the feature version allows that.
+        it.cluster.logged(2, "cluster feature version is active").await;
+        it.complete_keys(2).await;
+
+        it.cluster.kill(1);
+        it.cluster.kill(2);
+        it.cluster.start(2, &[]);
+        it.complete_keys(2).await;
+        it.copy_running(2);
+        it.cluster.start(1, &[]);
+        it.complete_keys(1).await;
+
+        // After a deploy, no checksum reaches back to the copy.
+        for node in [0, 1] {
+            assert_eq!(it.cluster.stop(node).await, Some(0));
+            it.cluster.start(node, &[]);
+            it.cluster.ready().await;
+        }
+        it.cluster.kill(2);
+        it.start_from_copy(2);
+        it.cluster.ready().await;
+        it.assert_replayed(&[0, 1, 2]).await;
+
+        let notice = format!("a copy of node 3 at {}", it.cluster.nodes[2].peer);
+        let is_shown = async || it.cluster.cli(&status).await.unwrap().contains(&notice);
+        until("the status names the copy", async || is_shown().await).await;
+        it.cluster.logged(0, "oncegate records import").await;
+        let gauge = r#"oncegate_unverified_copies{node="1",peer="3"} 1"#;
+        until("the gauge is raised", async || it.get(0, "/metrics").await.contains(gauge)).await;
+
+        for node in [0, 1] {
+            fs::write(it.dir(node).join("accept-divergence"), "").unwrap();
+        }
+        until("the alert clears", async || !is_shown().await).await;
     });
 }
 

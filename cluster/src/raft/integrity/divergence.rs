@@ -128,7 +128,7 @@ impl Checksums {
     /// Classifies the log of a copy, whose leaders were among `voters`.
     ///
     /// Near the oldest checksum, a copy's last write may be an earlier entry of this log. That
-    /// doubt counts against the copy, unless it `has_account` of its own to decide.
+    /// doubt counts against the copy, unless it `has_account` of its own to raise the alert.
     pub(super) fn lineage(
         &self,
         theirs: Checksum,

@@ -7,6 +7,10 @@
 //! [Checksums](super::divergence) tell the two cases apart while the logs are close. A former host
 //! is usually too far behind for that, so it also keeps its own account: a node that opens without
 //! one of its peers notes its fence counters, and reports whether they have changed since.
+//!
+//! That account proves nothing, so it only raises an alert. The counters also change if the node
+//! serves in the real cluster before its disk is copied, or if the copy applies its log's tail.
+//! No better count would help: a witness that was down then sees what a second cluster shows it.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +18,20 @@ use serde::{Deserialize, Serialize};
 
 use super::divergence::{Comparison, Lineage};
 use super::{Fault, Integrity, Report};
+use crate::features::RELEASE_0_11;
 use crate::raft::Replica;
-use crate::types::{NodeId, ShardId};
+use crate::types::NodeId;
+
+/// What the checksums of one shard say about a process whose numbers do not count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ForkCheck {
+    /// It has no writes of its own, or else the shard is now stopped.
+    Decided,
+    /// It is ahead of this replica, so only a leader can decide.
+    AwaitsLeader,
+    /// They do not reach back to the end of its log.
+    OutOfReach,
+}
 
 /// A start that some peers have not verified. They may know a later state of this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,36 +85,49 @@ impl Integrity {
         self.is_rolled_back() && at_start.is_some_and(|at_start| at_start != fences(replicas))
     }
 
+    /// Takes the account out of `report` if its receiver, which has this wire `version`, would stop
+    /// its cluster on it.
+    pub(crate) fn withhold_account(&self, report: &mut Report, version: u16) {
+        if version >= RELEASE_0_11 || !report.admits_unverified_grants() {
+            return;
+        }
+
+        report.has_granted_unverified = Some(false);
+        if !std::mem::replace(&mut self.lock().has_withheld_account, true) {
+            tracing::error!(
+                "this copy of a data directory may have served as a second cluster, and a peer is \
+                 too old to raise the alert. See `second cluster` in the runbook"
+            );
+        }
+    }
+
     /// Stops `replica` on every node if the sender of `report`, whose numbers do not count, belongs
     /// to a second cluster that has served. `leader_index` is the end of the log, if a leader has
     /// confirmed that since the report arrived.
-    ///
-    /// Returns `false` if the sender is ahead, so that only such a leader can decide.
     pub(crate) fn check_for_fork(
         &self,
         peer: NodeId,
         report: &Report,
         replica: &Replica,
         leader_index: Option<u64>,
-    ) -> bool {
+    ) -> ForkCheck {
         let shard = replica.shard;
         let theirs = report.groups.get(&shard.0).and_then(|group| group.checksum);
-        // The metadata holds no keys.
-        let Some(theirs) = theirs.filter(|_| shard != ShardId::META) else { return true };
+        let Some(theirs) = theirs else { return ForkCheck::Decided };
 
         let log = report.evidence.get(&shard.0).map(|evidence| evidence.log);
         let voters = replica.progress().voter_sets.concat();
-        let account = report.has_granted_unverified;
-        let lineage = replica.position.checksums.lineage(theirs, log, &voters, account.is_some());
+        let has_account = report.has_granted_unverified.is_some();
+        let lineage = replica.position.checksums.lineage(theirs, log, &voters, has_account);
         let must_stop = match lineage {
             Lineage::Shared => false,
             Lineage::ForkedWithWrites => true,
             // A node that has not met all of its peers may belong to the second cluster itself.
             Lineage::ForkedWithoutWrites => self.lock().ledger.unverified.is_some(),
-            Lineage::Forgotten => account == Some(true),
+            Lineage::Forgotten => return ForkCheck::OutOfReach,
             Lineage::Ahead(index) => match leader_index {
                 Some(end) if end < index => true,
-                _ => return false,
+                _ => return ForkCheck::AwaitsLeader,
             },
         };
 
@@ -111,7 +140,7 @@ impl Integrity {
             );
             replica.gate.diverge(peer);
         }
-        true
+        ForkCheck::Decided
     }
 
     /// Whether the sender of `report` has entries that no leader here can continue.

@@ -107,6 +107,11 @@ impl Ledger {
         witnessed > self.serials(peer).issued.max(self.floor)
     }
 
+    /// Whether a peer that has `witnessed` this number has stored none since the last rollback.
+    pub(super) fn predates_rollback(&self, witnessed: u64) -> bool {
+        witnessed < self.floor
+    }
+
     /// Stores the number `received` from `peer` and issues the next one to it.
     pub(super) fn advance(&mut self, peer: NodeId, received: u64) -> Serials {
         let serials = self.peers.entry(peer).or_default();

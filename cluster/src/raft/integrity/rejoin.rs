@@ -10,21 +10,17 @@
 //!
 //! The leader needs no support for this, so it may run an older release.
 
-use std::io;
 use std::time::Instant;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
-use openraft::storage::RaftLogStorage;
 
 use super::Fault;
-use crate::raft::log_store::LogStore;
 use crate::raft::network::APPEND_TIMEOUT;
 use crate::raft::types::{LeaderId, LogId, Vote};
 use crate::raft::{Leadership, Replica, wire};
 use crate::transport::rpc::Opcode;
 use crate::transport::{Request, Transport};
-use crate::types::NodeId;
 
 impl Replica {
     /// Whether this replica was rolled back and has no leader to catch up from yet.
@@ -62,19 +58,5 @@ impl Replica {
             self.gate.add_shards(count);
         }
         self.gate.release(applied);
-    }
-
-    /// If this replica leads: the last committed entry that `peer` acknowledged.
-    pub(super) fn acknowledged_by(&self, peer: NodeId) -> Option<LogId> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let matched = *metrics.replication.as_ref()?.get(&peer.0)?;
-        matched.min(metrics.last_applied)
-    }
-
-    /// Whether this replica lacks a committed entry that it `acknowledged` and never dropped.
-    pub(super) async fn has_lost(&self, acknowledged: Option<LogId>) -> io::Result<bool> {
-        let mut log = LogStore::new(self.log.clone());
-        Ok(acknowledged > log.get_log_state().await?.last_log_id.max(log.dropped()?))
     }
 }

@@ -10,6 +10,7 @@ use super::ledger::Serials;
 use crate::codec::{self, CodecError};
 use crate::features::{RELEASE_0_8, RELEASE_0_10, REPLICA_DISPUTES};
 use crate::raft::wire::WireLogId;
+use crate::types::ShardId;
 
 /// One node's report to another.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -65,6 +66,17 @@ pub(in crate::raft) struct ReportWithAnnouncements<R = Report>(
 pub(in crate::raft) struct ReportWithUnverified<R = Report>(ReportWithAnnouncements<R>, bool);
 
 impl Report {
+    /// The shards of which the sender has applied anything. The metadata holds no keys.
+    pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> {
+        let applied = self.groups.iter().filter(|(_, group)| group.checksum.is_some());
+        applied.map(|(id, _)| ShardId(*id)).filter(|shard| *shard != ShardId::META)
+    }
+
+    /// Whether the sender's own account says that it may have served in a second cluster.
+    pub(crate) fn admits_unverified_grants(&self) -> bool {
+        self.has_granted_unverified == Some(true)
+    }
+
     /// Encodes the report for the active feature version.
     pub(crate) fn encode(&self, features: u16) -> Vec<u8> {
         if features < REPLICA_DISPUTES {
@@ -81,7 +93,7 @@ impl Report {
             return codec::encode(codec::REPORT_WITH_ANNOUNCEMENTS, &report);
         }
 
-        let report = ReportWithUnverified(report, self.has_granted_unverified == Some(true));
+        let report = ReportWithUnverified(report, self.admits_unverified_grants());
         codec::encode(codec::REPORT_WITH_UNVERIFIED, &report)
     }
 

@@ -163,6 +163,7 @@ async fn a_rolled_back_replica_follows_only_a_leader_confirmed_without_it() {
     let (gate, before) = (node.gate(), clock::now());
     let follows = || [4, 5, 6].map(|term| gate.may_follow(&Vote::new_committed(term, 2)));
     node.integrity.fence(0);
+    node.meet(&peer).await;
     gate.set_target(log_id(5, 9), before);
     gate.release(Some(log_id(5, 9)));
     assert_eq!(follows(), [false; 3]);
@@ -249,6 +250,57 @@ async fn witness_fences_a_copy_once_and_keeps_its_own_numbers() {
     node.start_from(original);
     node.meet(&witness).await;
     assert_eq!(node.gate().fault(), None);
+}
+
+#[tokio::test]
+async fn entries_that_a_known_rollback_has_lost_are_not_reported_again() {
+    let [mut node, leader] = [1, 2].map(TestNode::new);
+    node.meet(&leader).await;
+    let is_checked = |node: &TestNode, witnessed, index| {
+        let acknowledged = Some(log_id(1, index).into());
+        let group = GroupReport { acknowledged, checksum: None, diverged: false };
+        let serials = Serials { issued: 0, witnessed };
+        let report = Report { serials, groups: [(0, group)].into(), ..Report::default() };
+        node.integrity.unchecked_acknowledgement(leader.id, &report, ShardId(0)).is_some()
+    };
+
+    node.start_from(node.copy());
+    assert!(is_checked(&node, 1, 9));
+
+    node.integrity.fence(0);
+    node.integrity.accept_rollback();
+    node.start_from(node.copy());
+    assert!(!is_checked(&node, 1, 9));
+    assert!(!is_checked(&node, u64::MAX, 9), "the end of the probation");
+    assert!(is_checked(&node, u64::MAX, 10), "acknowledged since the rollback");
+
+    node.start_from(node.copy());
+    assert!(is_checked(&node, u64::MAX, 9), "a second rollback");
+}
+
+#[tokio::test]
+async fn peer_verifies_a_fenced_node_again_once_it_has_stored_a_raised_number() {
+    let [node, peer] = [1, 2].map(TestNode::new);
+    node.meet(&peer).await;
+    node.integrity.fence(0);
+    peer.send(&node).await;
+    assert!(!node.integrity.is_verified(peer.id));
+
+    node.meet(&peer).await;
+    assert!(node.integrity.is_verified(peer.id));
+}
+
+#[tokio::test]
+async fn account_is_withheld_from_a_release_that_stops_on_it() {
+    use crate::features::{RELEASE_0_10, RELEASE_0_11};
+
+    let node = TestNode::new(1);
+    let accounts = [RELEASE_0_10, RELEASE_0_11].map(|version| {
+        let mut report = Report { has_granted_unverified: Some(true), ..Report::default() };
+        node.integrity.withhold_account(&mut report, version);
+        Report::decode(&report.encode(RELEASE_0_10)).unwrap().has_granted_unverified
+    });
+    assert_eq!(accounts, [Some(false), Some(true)]);
 }
 
 #[tokio::test]

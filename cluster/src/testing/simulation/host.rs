@@ -19,6 +19,7 @@ use crate::error::StartError;
 use crate::node::{FoundingOptions, Node, Resources};
 use crate::raft::Checkpoints;
 use crate::runtime::{random, task};
+use crate::storage::disk::Disk;
 use crate::storage::disk::faulty::FaultyDisk;
 use crate::storage::identity::Directory;
 use crate::storage::records::{MemoryEngine, Records};
@@ -269,6 +270,15 @@ impl Host {
         host.tracks_changes = self.tracks_changes;
         host.roll_back(self.copy_directory());
         host
+    }
+
+    /// Creates an empty file in the data directory, as an operator does for an override.
+    ///
+    /// # Errors
+    /// If the file exists, or the disk has failed.
+    pub fn touch(&self, name: &str) -> std::io::Result<()> {
+        self.disk.create(&self.config.data_dir.join(name))?;
+        self.disk.sync_dir(&self.config.data_dir)
     }
 
     /// Deletes a record behind the node's back. Call after a graceful shutdown.

@@ -34,7 +34,8 @@ impl MemoryNetwork {
 
     async fn dial(self, from: Member, to: Member) {
         while self.lock().may_connect(&from, &to) {
-            if let Some(seats) = shake_hands(&from, &to).await {
+            let version = self.lock().version_between(&from, &to);
+            if let Some(seats) = shake_hands(&from, &to, version).await {
                 self.open(&from, &to, seats);
             } else {
                 let backoff_ms = self.lock().random.random_range(500..=1000);
@@ -51,7 +52,7 @@ impl MemoryNetwork {
         }
 
         state.last_connection += 1;
-        let version = state.version(from.host).min(state.version(to.host));
+        let version = state.version_between(from, to);
         let suspect = seats[1].suspect();
         let caller =
             Caller { node: from.node, connection: state.last_connection, version, suspect };
@@ -61,6 +62,10 @@ impl MemoryNetwork {
 }
 
 impl State {
+    fn version_between(&self, from: &Member, to: &Member) -> u16 {
+        self.version(from.host).min(self.version(to.host))
+    }
+
     fn may_connect(&self, from: &Member, to: &Member) -> bool {
         let runs = |member: &Member| {
             self.members.get(&member.host).is_some_and(|current| current.number == member.number)
@@ -72,11 +77,12 @@ impl State {
 }
 
 /// Returns the seats that the dialer and the dialed process give each other.
-async fn shake_hands(from: &Member, to: &Member) -> Option<[Seat; 2]> {
+async fn shake_hands(from: &Member, to: &Member, version: u16) -> Option<[Seat; 2]> {
     let meeting = |own: &Member, peer: &Member| Meeting {
         own: own.processes.introduce(),
         peer: peer.node,
         theirs: peer.processes.introduce(),
+        version,
         source: None,
         outdated: None,
     };

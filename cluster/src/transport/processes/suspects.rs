@@ -35,6 +35,7 @@ pub(super) struct Suspects {
 pub(super) struct Suspect {
     /// Shared by the connections of its examination.
     seat: Seat,
+    address: String,
     seen_at: Instant,
     /// Whether it has ever said that a peer rejects it.
     was_rejected: bool,
@@ -58,6 +59,7 @@ impl Suspects {
             let seat = Seat::for_examination(now, SuspectId(self.last_id));
             Suspect {
                 seat,
+                address: meeting.address(),
                 seen_at: now,
                 was_rejected: false,
                 returned_at: None,
@@ -72,6 +74,11 @@ impl Suspects {
             suspect.returned_at.get_or_insert(now);
         }
         suspect
+    }
+
+    pub(super) fn address_of(&self, id: SuspectId) -> Option<&str> {
+        let suspect = self.all.values().find(|suspect| suspect.seat.suspect() == Some(id))?;
+        Some(&suspect.address)
     }
 
     /// Ends an examination, and closes its connections.

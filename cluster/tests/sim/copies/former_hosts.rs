@@ -18,14 +18,14 @@ use crate::recovery::grant_keys;
 use crate::workload::claim;
 use crate::world::{FIRST, generator, id};
 
-const DIVERGED: &str = "diverged from node";
-const MOVED: [usize; 2] = [1, 2];
+pub(super) const DIVERGED: &str = "diverged from node";
+pub(super) const MOVED: [usize; 2] = [1, 2];
 
 /// Longer than any process waits before it accepts another.
-const A_WHILE: Duration = Duration::from_secs(15);
+pub(super) const A_WHILE: Duration = Duration::from_secs(15);
 
 /// Plays a script for former hosts of each wire version, after a move and some grants.
-fn play_after_move(versions: &[u16], script: impl AsyncFn(&Scene, &mut [Host])) {
+pub(super) fn play_after_move(versions: &[u16], script: impl AsyncFn(&Scene, &mut [Host])) {
     for version in versions {
         println!("former hosts with version {version}");
         play(
@@ -55,7 +55,7 @@ fn play_after_move(versions: &[u16], script: impl AsyncFn(&Scene, &mut [Host])) 
     }
 }
 
-async fn boot(hosts: &mut [Host]) {
+pub(super) async fn boot(hosts: &mut [Host]) {
     for host in hosts {
         host.kill();
         host.start().await.unwrap();
@@ -63,12 +63,12 @@ async fn boot(hosts: &mut [Host]) {
 }
 
 /// The sum of the applied indexes of a host's shards.
-fn applied(host: &Host) -> u64 {
+pub(super) fn applied(host: &Host) -> u64 {
     let shards = client(host).status().shards;
     shards.iter().filter_map(|it| it.replica).map(|it| it.applied_index).sum()
 }
 
-async fn stay_out(hosts: &[Host]) {
+pub(super) async fn stay_out(hosts: &[Host]) {
     let end = Instant::now() + A_WHILE;
     while Instant::now() < end {
         assert!(!hosts.iter().map(client).any(|copy| is_ready(&copy)));
@@ -76,7 +76,7 @@ async fn stay_out(hosts: &[Host]) {
     }
 }
 
-async fn grant_keys_at(host: &Host) {
+pub(super) async fn grant_keys_at(host: &Host) {
     let (machine, node) = host.node().unwrap();
     let client = node.client().clone();
     let grant = machine.spawn(async move {
@@ -92,7 +92,7 @@ async fn grant_keys_at(host: &Host) {
 
 impl Scene {
     /// Breaks or repairs the links between the first node and `hosts`.
-    fn link_first_node(&self, hosts: [NodeId; 2], is_up: bool) {
+    pub(super) fn link_first_node(&self, hosts: [NodeId; 2], is_up: bool) {
         for host in hosts {
             match is_up {
                 true => self.world.network.heal(id(0), host),
@@ -101,17 +101,25 @@ impl Scene {
         }
     }
 
-    async fn assert_originals_serve(&self) {
+    pub(super) async fn assert_originals_serve(&self) {
         self.world.ready(FIRST, TIMEOUT).await.unwrap();
         assert!(self.has_keys(0, "moved").await);
         grant_keys(&self.users, 0, "afterwards").await;
     }
 
     /// Lets the former hosts form a cluster, while they do not reach the first node.
-    async fn form_second_cluster(&self, former: &mut [Host]) {
+    pub(super) async fn form_second_cluster(&self, former: &mut [Host]) {
         self.link_first_node(MOVED.map(copy_of), false);
         boot(former).await;
         until("the former hosts serve", || former.iter().all(|host| is_ready(&client(host)))).await;
+    }
+
+    /// Lets a second cluster serve, and then meet a witness whose checksums reach its log.
+    pub(super) async fn stop_for_second_cluster(&self, former: &mut [Host]) {
+        self.form_second_cluster(former).await;
+        grant_keys_at(&former[0]).await;
+        self.link_first_node(MOVED.map(copy_of), true);
+        until("all stop", || (0..FIRST).all(|node| says(&self.client(node), DIVERGED))).await;
     }
 
     /// A restarted node has no checksums of earlier entries.
@@ -208,21 +216,31 @@ fn idle_second_cluster_stops_nobody_although_an_original_is_down() {
 }
 
 #[test]
-fn second_cluster_that_has_granted_keys_stops_the_originals() {
-    for (version, restarts_witness) in [(RELEASE_0_8, false), (SUPPORTED, true)] {
-        play_after_move(&[version], async |scene, former| {
-            scene.form_second_cluster(former).await;
-            grant_keys_at(&former[0]).await;
-            if restarts_witness {
-                boot(former).await;
-                scene.restart_first_node().await;
-            }
+fn second_cluster_of_0_8_that_has_granted_keys_stops_the_originals() {
+    play_after_move(&[RELEASE_0_8], async |scene, former| {
+        scene.stop_for_second_cluster(former).await;
+        stay_out(former).await;
+    });
+}
 
-            scene.link_first_node(MOVED.map(copy_of), true);
-            until("all stop", || (0..FIRST).all(|node| says(&scene.client(node), DIVERGED))).await;
-            stay_out(former).await;
-        });
-    }
+#[test]
+fn second_cluster_beyond_the_checksums_is_fenced_and_reported() {
+    play_after_move(&[SUPPORTED], async |scene, former| {
+        scene.form_second_cluster(former).await;
+        grant_keys_at(&former[0]).await;
+        boot(former).await;
+        scene.stop(0).await;
+        scene.world.start_all().await;
+
+        scene.link_first_node(MOVED.map(copy_of), true);
+        until("every node names both", || (0..FIRST).all(|node| scene.alerts(node) == 2)).await;
+        stay_out(former).await;
+        scene.assert_originals_serve().await;
+
+        former.iter_mut().for_each(Host::kill);
+        sleep(A_WHILE).await;
+        assert_eq!(scene.alerts(1), 2, "the keys are still missing");
+    });
 }
 
 /// The model has more schedules, but only this has the real timeouts and races.

@@ -83,6 +83,7 @@ export function clusterNotices(cluster) {
     backupNotice(cluster),
     cluster.nodes.filter((node) => node.ephemeral_storage).map(storageNotice),
     cluster.nodes.flatMap(duplicateNotices),
+    cluster.nodes.flatMap(unverifiedCopyNotices),
     networkNotices(cluster),
     short > 0 &&
       notice(
@@ -129,6 +130,21 @@ function unreachableNotices(cluster) {
 function certificateNotice({ process, file, expires_at: expiry }) {
   const title = h("strong", {}, `Renew a certificate of ${process}. `);
   return notice("warn", title, code(file), ` is valid until ${utc(expiry, "s")}.`);
+}
+
+/** @param {NodeView} node */
+function unverifiedCopyNotices(node) {
+  return (node.unverified_copies ?? []).map(({ address, witness }) =>
+    notice(
+      "bad",
+      h("strong", {}, `A copy of node ${node.id} may have served as a second cluster. `),
+      `If the copy at ${address} has served requests, their keys can run again until you run `,
+      code("oncegate records import"),
+      ". To clear this alert, run ",
+      code("touch DATA_DIR/accept-divergence"),
+      ` on node ${witness}.`,
+    ),
+  );
 }
 
 /** @param {NodeView} node */
