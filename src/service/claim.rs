@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::features::{RELEASE_0_7, RELEASE_0_8, RELEASE_0_10};
+use cluster::features::{RELEASE_0_7, RELEASE_0_8, RELEASE_0_10, RELEASE_0_11};
 use http::HeaderMap;
 use protocol::fingerprint::OutlineKey;
 use protocol::internal::Claim;
@@ -126,7 +126,7 @@ impl<'a> ClaimBuilder<'a> {
         }
         if let Some(mut details) = details {
             if store.supports(RELEASE_0_10) {
-                prepared.input.comparison(route.settings).put(&mut details);
+                prepared.input.comparison(route.settings, &claim.print).put(&mut details);
                 if let Some(gateway) = own_gateway().filter(|_| is_gateway) {
                     gateway.put_place(&mut details);
                 }
@@ -224,7 +224,10 @@ impl<'a> ClaimBuilder<'a> {
             .sharing_with_bound(shares_with_unverified(policy, route, tenant, credential))
             .with_protocol(self.route.settings.protocol)
             .requiring_match(requires_match(policy, route, tenant, credential));
-        let request_digest = input.request_digest(route.settings);
+        let mut request_digest = input.request_digest(route.settings);
+        if store.supports(RELEASE_0_11) {
+            input.note_escapes(&mut request_digest);
+        }
         let name = name(&request_digest.fingerprint);
         let lookup = route.settings.reconcile.as_ref().filter(|_| store.stores_lineage());
         // Until every replica knows the rule, the key waits for an operator.

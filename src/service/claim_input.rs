@@ -5,6 +5,7 @@
 
 mod escapes;
 mod parts;
+mod redigest;
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use protocol::internal::RequestDigest;
 use sha2::{Digest, Sha256};
 
 use self::escapes::Escapes;
+pub(crate) use self::redigest::normalized_fingerprint;
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::{OperationSettings, Source};
 use crate::net::body::decompress::Content;
@@ -25,7 +27,7 @@ use crate::problem::{Code, OTHER_CREDENTIAL, Problem};
 use crate::protocols::effect::router;
 use crate::protocols::{FieldSource, ParsedBody, Protocol, RequestShape};
 use crate::service::advice::Site;
-use crate::service::details::{Comparison, Details};
+use crate::service::details::Comparison;
 use crate::service::naming::{Framework, Spelling};
 use crate::service::sub_account;
 use crate::telemetry::log_limit::LogLimit;
@@ -223,10 +225,15 @@ impl ClaimInput {
         self.digest(&settings.fingerprint, settings.protocol, Escapes::AsSent)
     }
 
-    /// What the record keeps beside that digest, to compare later requests.
-    pub(crate) fn comparison(&self, settings: &OperationSettings) -> Comparison {
+    /// What the details keep beside that `digest`, to compare later requests.
+    pub(crate) fn comparison(
+        &self,
+        settings: &OperationSettings,
+        digest: &RequestDigest,
+    ) -> Comparison {
         let rules = &settings.fingerprint;
-        let respelled = self.request().and_then(|it| escapes::normalized(it.compared_target()));
+        let request = self.request().filter(|_| digest.normalized().is_none());
+        let respelled = request.and_then(|it| escapes::normalized(it.compared_target()));
         let normalized = || self.digest(rules, settings.protocol, Escapes::Normalized);
         Comparison {
             normalized_digest: respelled.map(|_| normalized().fingerprint.digest),
@@ -267,58 +274,6 @@ impl ClaimInput {
                 digest
             }),
         }
-    }
-
-    /// Recomputes the digest if `stored` may have other rules, another version or another spelling
-    /// of the target than `own`. Returns it only if it then matches `stored`.
-    pub(crate) fn redigest(
-        &self,
-        stored: &RequestDigest,
-        own: &RequestDigest,
-    ) -> Option<RequestDigest> {
-        let version = stored.fingerprint.version;
-        let protocol = Protocol::of_fingerprint(&stored.fingerprint);
-        // The replay would be addressed to the first attempt.
-        if protocol.has_envelope() && !self.protocol.has_envelope() {
-            return None;
-        }
-        let differs = version != own.fingerprint.version || stored.rules() != own.rules();
-        let digest = |input: &Self| input.digest(stored.rules(), protocol, Escapes::AsSent);
-        let others = match &self.content {
-            ClaimContent::Request(request) => request.with_other_targets(),
-            _ => Vec::new(),
-        };
-        let others = others.into_iter().map(ClaimContent::Request);
-        let others = others.map(|content| digest(&Self { content, ..self.clone() }));
-        let mut digests = differs.then(|| digest(self)).into_iter().chain(others);
-        let mut request_digest = digests
-            .find(|it| it.fingerprint == stored.fingerprint)
-            .or_else(|| self.with_stored_escapes(stored, own, protocol))?;
-        request_digest.set_details(own.details().unwrap_or_default().to_vec()).ok()?;
-        Some(request_digest)
-    }
-
-    /// This request's digest with the fingerprint of `stored`, if the two requests differ only in
-    /// the escapes of their queries.
-    fn with_stored_escapes(
-        &self,
-        stored: &RequestDigest,
-        own: &RequestDigest,
-        protocol: Protocol,
-    ) -> Option<RequestDigest> {
-        let has_query = self.request()?.compared_target().contains('?');
-        if !has_query || stored.fingerprint == own.fingerprint {
-            return None;
-        }
-
-        // A record without a second digest has the usual escapes, or is of an earlier release.
-        let kept = Details::of_digest(stored).comparison.normalized_digest;
-        let mut normalized = self.digest(stored.rules(), protocol, Escapes::Normalized);
-        if normalized.fingerprint.digest != kept.unwrap_or(stored.fingerprint.digest) {
-            return None;
-        }
-        normalized.fingerprint = stored.fingerprint;
-        Some(normalized)
     }
 
     /// Pointers to the fields known to differ from the stored request.

@@ -137,7 +137,7 @@ pub(crate) async fn withhold_unmatched(
     })
 }
 
-/// After a key reuse rejection, returns the digest under the record's rules if it matches.
+/// After a key reuse rejection, returns the digest with which the claim goes on, if it does.
 async fn redigest(
     decided: &CommandOutput,
     claim: &Claim,

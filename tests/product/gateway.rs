@@ -1,6 +1,7 @@
 //! Requests and responses on their way through the gateway.
 
 pub(crate) mod bodies;
+mod escapes;
 pub(crate) mod expect;
 pub(crate) mod latency;
 pub(crate) mod limits;

@@ -125,6 +125,23 @@ fn compact_forms_keep_every_field() {
 }
 
 #[test]
+fn normalized_digest_survives_every_encoding() {
+    for normalized in [claim().print.fingerprint.digest, [9; 32]] {
+        let mut claim = claim();
+        claim.print.set_normalized(normalized);
+        let mut generation = completed(tiny()).generation().unwrap().clone();
+        generation.print = claim.print.clone();
+        let (entry, record) = (entry(Command::Claim(claim)), Record::from(generation));
+
+        assert_eq!(version_for(&record), 16);
+        for encoding in [Encoding::Envelope, Encoding::Compact] {
+            assert_eq!(LogEntry::decode(&entry.encode(encoding)).unwrap(), entry);
+            assert_eq!(Record::decode(&record.encode(encoding)).unwrap(), record);
+        }
+    }
+}
+
+#[test]
 fn record_that_does_not_fit_keeps_its_envelope() {
     let changes: [fn(&mut Generation); 4] = [
         |generation| generation.tainted = true,

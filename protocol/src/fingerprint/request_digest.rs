@@ -1,10 +1,13 @@
 //! The request digest stored in a record.
 
+mod escapes;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub(crate) use self::escapes::Escapes;
 use super::body::CanonicalBody;
 use super::outline::{Outline, OutlineKey};
 use super::rules::Rules;
@@ -25,6 +28,7 @@ pub struct RequestDigest {
     /// Digest of the request.
     pub fingerprint: Fingerprint,
     /// The other fields, shared by all copies of the digest. `None` if all are defaults.
+    #[serde(with = "escapes")]
     pub(crate) notes: Option<Arc<Notes>>,
 }
 
@@ -34,6 +38,9 @@ pub(crate) struct Notes {
     pub(crate) outline: Outline,
     #[serde(with = "serde_bytes")]
     pub(crate) details: Vec<u8>,
+    /// Encoded separately; see [`escapes`].
+    #[serde(skip)]
+    pub(crate) escapes: Option<Escapes>,
 }
 
 /// The details exceed [`DETAILS_BYTES_MAX`].
@@ -43,11 +50,14 @@ pub struct DetailsTooLarge;
 
 impl Notes {
     const fn new(rules: Rules, outline: Outline) -> Self {
-        Self { rules, outline, details: Vec::new() }
+        Self { rules, outline, details: Vec::new(), escapes: None }
     }
 
     fn is_default(&self) -> bool {
-        self.details.is_empty() && self.outline.bytes() == 0 && self.rules.are_default()
+        self.details.is_empty()
+            && self.escapes.is_none()
+            && self.outline.bytes() == 0
+            && self.rules.are_default()
     }
 }
 
@@ -105,13 +115,15 @@ impl RequestDigest {
     /// Returns the digest without its outline and details.
     pub(crate) fn erased(&self) -> Self {
         let notes = Notes::new(self.rules().clone(), Outline::default());
-        Self::new(self.fingerprint, notes)
+        let escapes = self.notes.as_ref().and_then(|notes| notes.escapes.clone());
+        Self::new(self.fingerprint, Notes { escapes, ..notes })
     }
 
-    /// Returns the size of the rules, outline and details in bytes.
+    /// Returns the size of the rules, outline, details and further digests in bytes.
     pub fn bytes(&self) -> usize {
-        self.notes.as_ref().map_or(0, |notes| notes.rules.bytes() + notes.outline.bytes())
-            + self.details().map_or(0, <[u8]>::len)
+        let Some(notes) = &self.notes else { return 0 };
+        let escapes = notes.escapes.as_ref().map_or(0, Escapes::bytes);
+        notes.rules.bytes() + notes.outline.bytes() + notes.details.len() + escapes
     }
 
     /// Whether a mismatch with `other` could be caused by different rules. Always false if this

@@ -9,6 +9,7 @@
 //!
 //! - A claim with the fingerprint of a released request takes its identity. *Prevents:* the
 //!   provider sees a new key and charges again.
+//! - A claim whose query has other escapes first adopts that fingerprint. *Prevents:* the same.
 //! - Any other claim gets a new identity, and the record keeps the released one. *Prevents:* the
 //!   provider answers with another request's payment, or the first request loses its key.
 //! - A holder's release returns the record to its released state. *Prevents:* a 429 or a refused
@@ -21,6 +22,8 @@
 //!   the completed retry, and the request runs again.
 //! - A record counts the journals that operators have ended, and keeps that number for good.
 //!   *Prevents:* a later request continues an abandoned journal, which is never pruned.
+
+mod respelled;
 
 use serde::{Deserialize, Serialize};
 

@@ -167,7 +167,8 @@ impl From<Fingerprint> for RequestDigest {
 impl From<internal::RequestDigest> for RequestDigest {
     fn from(digest: internal::RequestDigest) -> Self {
         let notes = digest.notes.map(|notes| {
-            let internal::Notes { rules, outline, details: request } = Arc::unwrap_or_clone(notes);
+            let internal::Notes { rules, outline, details: request, .. } =
+                Arc::unwrap_or_clone(notes);
             let details = (!request.is_empty()).then_some(Details { request, cause: None });
             Box::new(Notes { details, ..Notes::new(rules, outline) })
         });
@@ -181,7 +182,7 @@ impl From<RequestDigest> for internal::RequestDigest {
         let details = notes.details.map(|it| it.request).unwrap_or_default();
         Self::new(
             fingerprint,
-            internal::Notes { rules: notes.rules, outline: notes.outline, details },
+            internal::Notes { rules: notes.rules, outline: notes.outline, details, escapes: None },
         )
     }
 }

@@ -4,11 +4,16 @@
 //! attempt may charge and then be lost, and any indeterminate key may be released, however wrongly.
 //! At any time the key gets a new name, as after a renaming or resharding, and the former name is
 //! retired once a census finds it unused.
+//!
+//! A request may also arrive in several spellings of its query, while the cluster is upgraded to
+//! feature version 16. Before that, each spelling counts as a request of its own once it is
+//! released.
 
 use std::collections::{BTreeSet, HashSet};
 
 use protocol::cause::Cause;
 use protocol::command::Grant;
+use protocol::internal::RequestDigest;
 use protocol::internal::command::{Batch, Claim, Command, Outcome, Verdict};
 use protocol::internal::lineage::{ATTEMPTS_MAX, AttemptOutcome, Handover};
 use protocol::internal::machine::{Machine, MemoryRecords, RecordStore};
@@ -26,6 +31,8 @@ const GRANTS_MAX: usize = 4;
 
 const TWICE: &str = "a request was charged twice";
 const SHARED: &str = "two requests had one derived key";
+const SWITCHED: &str = "the upgrade changed the derived key of a spelling";
+const REFUSED: &str = "a free key was refused";
 const UNLISTED: &str = "the timeline lacks an attempt that charged";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -37,6 +44,41 @@ enum Bug {
     HolderReleaseEndsLineage,
     ReleasedNameIsFree,
     CensusSkipsReleased,
+    /// The rule of release 0.10.0.
+    EscapesNotCompared,
+    EarlierDetailsNotCompared,
+    NothingRuledOut,
+    ExactMatchLoses,
+}
+
+impl Bug {
+    fn violation(self) -> &'static str {
+        match self {
+            Self::RequestsNotCompared => SHARED,
+            Self::NothingRuledOut => REFUSED,
+            Self::ExactMatchLoses => SWITCHED,
+            _ => TWICE,
+        }
+    }
+}
+
+/// A request as it is sent. The spelling 0 is the usual one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Sent {
+    request: u8,
+    spelling: u8,
+}
+
+const FIRST: Sent = Sent { request: 0, spelling: 0 };
+const SECOND: Sent = Sent { request: 1, spelling: 0 };
+
+/// An attempt that reached the provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Call {
+    sent: Sent,
+    key: Key,
+    fence: Fence,
+    is_upgraded: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -57,9 +99,11 @@ struct World {
     records: MemoryRecords,
     naming: Naming,
     grants: usize,
-    holder: Option<(u8, Key, Grant)>,
-    /// The request, key and fence of every attempt that reached the provider.
-    calls: BTreeSet<(u8, Key, Fence)>,
+    /// Whether feature version 16 is active.
+    is_upgraded: bool,
+    was_refused: bool,
+    holder: Option<(Call, Grant)>,
+    calls: BTreeSet<Call>,
 }
 
 fn name(number: u8) -> RecordName {
@@ -84,7 +128,36 @@ impl World {
         NameStatus::of(record.as_ref(), boundary).generation_before(boundary).is_some()
     }
 
-    fn claim(mut self, request: u8, takeover: bool) -> Self {
+    /// The digest of a claim. Its details hold the normalized one, as those of version 15 do.
+    fn digest(&self, sent: Sent) -> RequestDigest {
+        let usual = if self.bug == Bug::RequestsNotCompared { 0 } else { 10 * sent.request };
+        let mut digest =
+            RequestDigest::from(Fingerprint { version: 1, digest: [usual + sent.spelling; 32] });
+        digest.set_details(vec![usual]).unwrap();
+        if self.is_upgraded && self.bug != Bug::EscapesNotCompared {
+            digest.set_normalized([usual; 32]);
+        }
+        digest
+    }
+
+    /// What a gateway claims next, after `own` was rejected for `stored`.
+    fn redigest(&self, own: &RequestDigest, stored: &RequestDigest) -> Option<RequestDigest> {
+        let details = stored.details().filter(|_| self.bug != Bug::EarlierDetailsNotCompared);
+        let kept = stored.normalized().map(|digest| digest[0]).or(details.map(|it| it[0]));
+        let usual = own.details().unwrap()[0];
+        if kept.unwrap_or(stored.fingerprint.digest[0]) != usual {
+            return own.ruling_out(stored).filter(|_| self.bug != Bug::NothingRuledOut);
+        }
+
+        let mut adopted = own.clone();
+        adopted.fingerprint = stored.fingerprint;
+        if own.normalized().is_some() {
+            adopted.set_normalized([usual; 32]);
+        }
+        Some(adopted)
+    }
+
+    fn claim(mut self, sent: Sent, takeover: bool) -> Self {
         let (number, qualifier) = match self.naming {
             Naming::Original => (0, None),
             Naming::Draining(boundary)
@@ -94,14 +167,13 @@ impl World {
             }
             Naming::Draining(_) | Naming::Retired => (1, None),
         };
-        let digest = [if self.bug == Bug::RequestsNotCompared { 0 } else { request }; 32];
         let (retention, lease) = (Retention::Forever, Millis::from_secs(5));
-        let claim = Claim::from(protocol::Claim {
+        let mut claim = Claim::from(protocol::Claim {
             name: name(number),
             operation: None,
             holder: HolderId::of(&[], &self.grants.to_be_bytes()),
             seen: ShardPosition { epoch: 0, index: 1, time: NOW },
-            print: Fingerprint { version: 1, digest }.into(),
+            print: Fingerprint::UNKNOWN.into(),
             lease,
             terms: RecordPolicy {
                 retention,
@@ -111,20 +183,38 @@ impl World {
             naming: 0,
             token: Token::new([0; 16]),
         });
-        let outcome = self.apply(Command::Claim(claim), qualifier);
-        if let Outcome::Granted { grant, generation, .. } = outcome {
-            self.holder = Some((request, (number, generation), grant));
-            self.grants += 1;
+        let forgets_spelling = self.is_upgraded && self.bug == Bug::ExactMatchLoses;
+        claim.print =
+            self.digest(if forgets_spelling { Sent { spelling: 9, ..sent } } else { sent });
+
+        loop {
+            match self.apply(Command::Claim(claim.clone()), qualifier) {
+                Outcome::Reused { stored } => match self.redigest(&claim.print, &stored) {
+                    Some(next) => claim.print = next,
+                    None => {
+                        self.was_refused |= self.record(number).unwrap().generation().is_none();
+                        return self;
+                    }
+                },
+                Outcome::Granted { grant, generation, .. } => {
+                    let key = (number, generation);
+                    let call =
+                        Call { sent, key, fence: grant.fence, is_upgraded: self.is_upgraded };
+                    self.holder = Some((call, grant));
+                    self.grants += 1;
+                    return self;
+                }
+                _ => return self,
+            }
         }
-        self
     }
 
     /// The holder releases its grant, charges and completes, or charges and loses the response.
     fn holder_steps(&self) -> Option<[Self; 3]> {
-        let (request, key, grant) = self.holder?;
+        let (call @ Call { key, .. }, grant) = self.holder?;
         let (name, mut unsent) = (name(key.0), Self { holder: None, ..self.clone() });
         let mut lost = unsent.clone();
-        lost.calls.insert((request, key, grant.fence));
+        lost.calls.insert(call);
         let mut completed = lost.clone();
         unsent.apply(protocol::Command::Release { name: name.clone(), grant }.into(), None);
         if self.bug == Bug::HolderReleaseEndsLineage {
@@ -166,22 +256,31 @@ impl World {
         Self { naming, ..self }
     }
 
-    fn steps(&self) -> Vec<Self> {
-        let requests = (0..2).filter(|_| self.grants < GRANTS_MAX);
-        let mut steps = Vec::from_iter(requests.map(|it| self.clone().claim(it, true)));
+    fn steps(&self, requests: &[Sent]) -> Vec<Self> {
+        let requests = requests.iter().filter(|_| self.grants < GRANTS_MAX);
+        let mut steps = Vec::from_iter(requests.map(|it| self.clone().claim(*it, true)));
         steps.extend(self.holder_steps().into_iter().flatten());
         steps.extend((0..2).filter_map(|it| self.clone().release(it)));
         steps.push(self.clone().renamed());
+        steps.push(Self { is_upgraded: true, ..self.clone() });
         steps
     }
 
     fn violations(&self) -> BTreeSet<&'static str> {
-        let mut found = BTreeSet::new();
-        for (request, key, fence) in &self.calls {
-            for (other_request, other_key, _) in &self.calls {
-                found.extend((request == other_request && key != other_key).then_some(TWICE));
-                found.extend((request != other_request && key == other_key).then_some(SHARED));
-            }
+        let mut found = BTreeSet::from_iter(self.was_refused.then_some(REFUSED));
+        for Call { sent, key, fence, is_upgraded } in &self.calls {
+            let earlier = self.calls.iter().filter(|other| other.fence < *fence);
+            let (same, others): (Vec<&Call>, Vec<_>) =
+                earlier.partition(|other| other.sent.request == sent.request);
+            found.extend(others.iter().any(|other| other.key == *key).then_some(SHARED));
+
+            let known = Vec::from_iter(same.iter().filter(|it| *is_upgraded || it.sent == *sent));
+            let is_new_key = !known.is_empty() && known.iter().all(|other| other.key != *key);
+            found.extend(is_new_key.then_some(TWICE));
+
+            let mut before_upgrade = same.iter().filter(|it| it.sent == *sent && !it.is_upgraded);
+            found.extend(before_upgrade.any(|other| other.key != *key).then_some(SWITCHED));
+
             let timeline = self.record(key.0).and_then(|it| Some(it.occupant()?.timeline(NOW)));
             let is_listed = timeline.into_iter().flatten().any(|it| {
                 (it.fence, it.key_fence) == (*fence, key.1)
@@ -194,49 +293,92 @@ impl World {
 
     /// The first request is sent, lost and released.
     fn lose_and_release(self) -> Self {
-        let [.., lost] = self.claim(0, true).holder_steps().unwrap();
+        let [.., lost] = self.claim(FIRST, true).holder_steps().unwrap();
         lost.release(0).unwrap()
     }
 }
 
 /// Explores every state. Returns the violations, and the most calls that reached the provider.
-fn explore(bug: Bug) -> (BTreeSet<&'static str>, usize) {
-    let (mut visited, mut open) = (HashSet::new(), vec![World { bug, ..World::default() }]);
+fn explore(start: World, requests: &[Sent]) -> (BTreeSet<&'static str>, usize) {
+    let (mut visited, mut open) = (HashSet::new(), vec![start]);
     let (mut violations, mut calls) = (BTreeSet::new(), 0);
     while let Some(world) = open.pop() {
         violations.extend(world.violations());
         calls = calls.max(world.calls.len());
-        open.extend(world.steps().into_iter().filter(|it| {
+        if world.bug != Bug::None && violations.contains(world.bug.violation()) {
+            break;
+        }
+        open.extend(world.steps(requests).into_iter().filter(|it| {
             let shard = (it.record(0), it.record(1), it.machine.grants);
-            visited.insert((shard, it.naming, it.grants, it.holder, it.calls.clone()))
+            let cluster = (it.naming, it.is_upgraded, it.was_refused);
+            visited.insert((shard, cluster, it.grants, it.holder, it.calls.clone()))
         }));
     }
     (violations, calls)
 }
 
+const SPELLINGS: [Sent; 4] = [
+    FIRST,
+    Sent { spelling: 1, ..FIRST },
+    Sent { spelling: 2, ..FIRST },
+    Sent { spelling: 1, ..SECOND },
+];
+
 #[test]
 fn wrong_releases_never_charge_twice() {
-    assert_eq!(explore(Bug::None), (BTreeSet::new(), GRANTS_MAX));
+    assert_eq!(explore(World::default(), &[FIRST, SECOND]), (BTreeSet::new(), GRANTS_MAX));
+}
+
+#[test]
+fn other_escapes_never_charge_twice_after_the_upgrade() {
+    // Without a renaming, which the test above covers.
+    let start = World { naming: Naming::Retired, ..World::default() };
+    assert_eq!(explore(start, &SPELLINGS), (BTreeSet::new(), GRANTS_MAX));
 }
 
 #[test]
 fn each_rule_is_necessary() {
-    for (bug, violation) in [
-        (Bug::NothingHandedOver, TWICE),
-        (Bug::RequestsNotCompared, SHARED),
-        (Bug::HolderReleaseEndsLineage, TWICE),
-        (Bug::ReleasedNameIsFree, TWICE),
-        (Bug::CensusSkipsReleased, TWICE),
+    for bug in [
+        Bug::NothingHandedOver,
+        Bug::RequestsNotCompared,
+        Bug::HolderReleaseEndsLineage,
+        Bug::ReleasedNameIsFree,
+        Bug::CensusSkipsReleased,
     ] {
-        assert!(explore(bug).0.contains(violation), "{bug:?}");
+        let (violations, _) = explore(World { bug, ..World::default() }, &[FIRST, SECOND]);
+        assert!(violations.contains(bug.violation()), "{bug:?}");
     }
 }
 
 #[test]
+fn each_rule_for_escapes_is_necessary() {
+    for bug in [
+        Bug::EscapesNotCompared,
+        Bug::EarlierDetailsNotCompared,
+        Bug::NothingRuledOut,
+        Bug::ExactMatchLoses,
+    ] {
+        let start = World { bug, naming: Naming::Retired, ..World::default() };
+        assert!(explore(start, &SPELLINGS).0.contains(bug.violation()), "{bug:?}");
+    }
+}
+
+/// Replicas of release 0.10.0 decide these claims too.
+#[test]
+fn claim_from_before_the_upgrade_matches_only_its_own_spelling() {
+    let key_of = |world: World, sent| world.claim(sent, true).holder.unwrap().0.key;
+    let released = World::default().lose_and_release();
+    let first = released.calls.first().unwrap().key;
+
+    assert_ne!(key_of(released.clone(), SPELLINGS[1]), first);
+    assert_eq!(key_of(World { is_upgraded: true, ..released }, SPELLINGS[1]), first);
+}
+
+#[test]
 fn a_retry_that_cannot_use_the_former_name_gets_the_current_one() {
-    let refused = World::default().lose_and_release().renamed().claim(0, false);
+    let refused = World::default().lose_and_release().renamed().claim(FIRST, false);
     assert_eq!(refused.holder, None);
-    assert!(matches!(refused.claim(0, false).holder, Some((0, (1, _), _))));
+    assert!(matches!(refused.claim(FIRST, false).holder, Some((Call { key: (1, _), .. }, _))));
 }
 
 #[test]

@@ -189,8 +189,12 @@ async fn build_import(
     let outline_key = || OutlineKey::new(&store.outline_secret(), &record.name);
     let input = ClaimInput::new(subject.into_content(), outline_key).bound_to(record.binding());
     let terms = matched.settings.record_policy();
+    let mut print = input.request_digest(matched.settings);
+    if store.supports(cluster::features::RELEASE_0_11) {
+        input.note_escapes(&mut print);
+    }
     let import = Import {
-        print: input.request_digest(matched.settings),
+        print,
         search_terms: Vec::new(),
         name: record.name,
         operation: record.operation,

@@ -3,7 +3,7 @@
 //! The fingerprint itself covers the query as it was sent. A fingerprint of another version would
 //! not do: it cannot be compared with that of a released request, so a corrected request would get
 //! `422`, and journals in the application's database hold the released digest. A record whose query
-//! has another spelling than the usual one therefore keeps a second digest in its details.
+//! has another spelling than the usual one therefore keeps a second digest.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 

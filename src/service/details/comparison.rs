@@ -6,6 +6,7 @@ use super::{NORMALIZED_DIGEST, PART_HASHES, put};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Comparison {
     /// The fingerprint's digest with the usual escapes in the query, if the request had others.
+    /// From feature version 16, the request's digest holds it instead.
     pub(crate) normalized_digest: Option<[u8; 32]>,
     pub(crate) parts: Option<PartHashes>,
 }

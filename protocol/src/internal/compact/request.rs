@@ -5,7 +5,7 @@ use serde_bytes::ByteBuf;
 
 use crate::envelope;
 use crate::fingerprint::outline::Outline;
-use crate::fingerprint::request_digest::Notes;
+use crate::fingerprint::request_digest::{Escapes, Notes};
 use crate::fingerprint::{Fingerprint, Rules};
 use crate::internal::record::{OnUnknown, Retention};
 use crate::internal::{RecordPolicy, RequestDigest, anonymous_holder};
@@ -41,6 +41,7 @@ pub(super) struct CompactRequest {
     on_unknown: Option<OnUnknown>,
     expires_unknown: bool,
     search_terms: Vec<u64>,
+    escapes: Option<Escapes>,
 }
 
 envelope! { struct CompactRequest {
@@ -50,6 +51,7 @@ envelope! { struct CompactRequest {
     3 @ 12 => on_unknown,
     4 @ 12 => expires_unknown,
     5 @ 12 => search_terms,
+    6 @ 16 => escapes,
 }}
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -73,7 +75,8 @@ impl Request {
             return None;
         }
 
-        let Notes { rules, outline, details } = print.notes.as_deref().cloned().unwrap_or_default();
+        let Notes { rules, outline, details, escapes } =
+            print.notes.as_deref().cloned().unwrap_or_default();
         Some(CompactRequest {
             token,
             fingerprint: print.fingerprint.digest,
@@ -97,15 +100,16 @@ impl Request {
             on_unknown: (on_unknown != OnUnknown::FailClosed).then_some(on_unknown),
             expires_unknown,
             search_terms,
+            escapes,
         })
     }
 }
 
 impl CompactRequest {
     pub(super) fn expand(self) -> Request {
-        let Self { token, outline, rules, expires_unknown, search_terms, .. } = self;
+        let Self { token, outline, rules, expires_unknown, search_terms, escapes, .. } = self;
         let fingerprint = Fingerprint { version: FINGERPRINT_VERSION, digest: self.fingerprint };
-        let notes = Notes { rules, outline, details: self.details.into_vec() };
+        let notes = Notes { rules, outline, details: self.details.into_vec(), escapes };
         let terms = RecordPolicy {
             retention: match self.retention {
                 FOREVER => Retention::Forever,

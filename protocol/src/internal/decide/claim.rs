@@ -14,6 +14,9 @@ pub(super) fn claim(context: &Context, row: Row<'_>, claim: &Claim) -> Decision 
     match row {
         Row::Absent => begin(context, FreeKey::default(), claim),
         Row::Tombstone(tombstone) => begin(context, FreeKey::of(tombstone), claim),
+        Row::Released(generation, _) if let Some(stored) = generation.respelled_by(claim) => {
+            Decision::keep(Outcome::Reused { stored: Box::new(stored) })
+        }
         Row::Released(Generation { lineage: Some(lineage), .. }, _)
             if let Some(stored) =
                 lineage.incomparable_with(claim).or_else(|| lineage.rejection_against(claim)) =>
@@ -135,7 +138,7 @@ impl Generation {
             fence: context.next_fence,
             token: claim.token,
             holder: Some(claim.holder),
-            print: claim.print.clone(),
+            print: claim.print.for_record(),
             search_terms: claim.search_terms.clone(),
             provisional: claim.provisional,
             cause: None,

@@ -118,8 +118,8 @@ impl Execution {
         }
     }
 
-    /// Handles a `Reused` reply caused only by different fingerprint rules. The claim continues
-    /// with `request_digest`, which was recomputed with the record's rules and matches it.
+    /// Handles a `Reused` reply that is not final. The claim continues with `request_digest`, which
+    /// matches the record after all, or [rules out](RequestDigest::ruling_out) a released request.
     ///
     /// Replacing the digest is safe only here, where no copy with the old digest can still be
     /// granted: the rejection proves that a record exists, so any future watermark is later than

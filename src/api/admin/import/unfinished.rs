@@ -3,11 +3,12 @@
 use protocol::Fingerprint;
 use protocol::internal::command::{Import, Replay, Verdict};
 use protocol::internal::lineage::Handover;
-use protocol::internal::{Command, Outcome, Record};
+use protocol::internal::{Command, Outcome, Record, RequestDigest};
 
 use crate::api::admin::Call;
 use crate::problem::Problem;
 use crate::service::backend::Store;
+use crate::service::claim_input::normalized_fingerprint;
 
 /// Returns whether the record now has the imported outcome, from this call or an earlier one.
 pub(super) async fn resolve(
@@ -17,10 +18,12 @@ pub(super) async fn resolve(
 ) -> Result<bool, Problem> {
     let Import { name, operation, print, response, .. } = import;
     let found = store.read(&name, call.deadline).await?;
+    let is_same_request = |stored: &RequestDigest| {
+        [stored.fingerprint, Fingerprint::UNKNOWN].contains(&print.fingerprint)
+            || normalized_fingerprint(stored) == normalized_fingerprint(&print)
+    };
     let restored = found.record.as_ref().and_then(Record::generation).filter(|it| {
-        it.id.epoch() < found.basis.epoch
-            && it.operation == operation
-            && [it.print.fingerprint, Fingerprint::UNKNOWN].contains(&print.fingerprint)
+        it.id.epoch() < found.basis.epoch && it.operation == operation && is_same_request(&it.print)
     });
     let Some(generation) = restored else { return Ok(false) };
     if let Some(stored) = Replay::stored_in(generation) {

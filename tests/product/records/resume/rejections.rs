@@ -2,6 +2,7 @@
 
 use super::repairs::records;
 use super::*;
+use crate::support::console::Admin;
 
 const EFFECTS: &str = "complete; effects";
 
@@ -31,6 +32,28 @@ fn only_an_identical_retry_continues_the_journal() {
             continued("", responses, &[1, 1, 1, 2, 1]).await,
             [false, true, true, false, true]
         );
+    });
+}
+
+#[test]
+fn retry_with_other_escapes_in_its_query_continues_the_journal() {
+    run(async {
+        let (cluster, upstream) = start("natural_key = ['/order']").await;
+        Admin("ops", cluster.api(0)).features_active().await;
+        script(&upstream, &[(404, EFFECTS), (404, EFFECTS), (400, ""), (201, "complete")]);
+        for query in ["ids=1,2", "ids=1%2C2", "ids=1,3", "ids=1%2c2"] {
+            let order = Order::new("k").path(&format!("/orders?{query}")).body(r#"{"order": 7}"#);
+            order.post(cluster.gateway(0)).await;
+        }
+
+        // A library continues only a journal that has the header's digest.
+        let ledger = upstream.ledger();
+        let sent = Vec::from_iter(ledger.iter().map(|it| it.headers[JOURNAL].to_str().unwrap()));
+        let digest = |header: &str| header.split('"').nth(3).unwrap().to_owned();
+        let continues = sent.iter().map(|header| {
+            header.ends_with("; restored; released") && digest(header) == digest(sent[0])
+        });
+        assert_eq!(Vec::from_iter(continues), [false, true, false, true], "{sent:?}");
     });
 }
 

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::*;
 use crate::access::encryption::{ENCRYPTION, KEY_ID, has_ciphertext, on_disk, write_keys};
 use crate::replication::standalone_gateways::Gateway;
+use crate::support::console::Admin;
 use crate::support::http::HttpResponse;
 use crate::support::policy::digest;
 use crate::support::signer::Key;
@@ -392,5 +393,22 @@ fn policy_that_adds_both_settings_at_once_warns_of_processes_that_are_cut_off() 
             let applied = cluster.apply(0, &rules(STORED), false).await;
             assert_eq!(applied.text().contains("resume-for-added"), warns, "{applied:?}");
         }
+    });
+}
+
+#[test]
+fn request_that_is_retried_with_other_escapes_finishes_in_one_journal() {
+    run(async {
+        let (cluster, upstream) = failing(STORED).await;
+        Admin("ops", cluster.api(0)).features_active().await;
+        abandon(&cluster, Order::new("k").path("/orders?ids=1,2")).await;
+        let retry = Order::new("k").path("/orders?ids=1%2C2");
+        assert_ne!(retry.deliver(cluster.gateway(0)).await.code(), "key-reused");
+
+        script(&upstream, SUCCEEDS);
+        completed(&cluster, "k").await;
+        assert!(retry.deliver(cluster.gateway(0)).await.is_replay());
+        let sent = journals(&upstream, "k");
+        assert!(sent.iter().all(|header| *header == sent[0]), "{sent:?}");
     });
 }

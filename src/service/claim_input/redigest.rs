@@ -1,0 +1,92 @@
+//! Compares a request with a stored one whose fingerprint differs, although it may be the same.
+
+use protocol::Fingerprint;
+use protocol::internal::RequestDigest;
+
+use super::escapes::{self, Escapes};
+use super::{ClaimContent, ClaimInput};
+use crate::protocols::Protocol;
+use crate::service::details::Details;
+
+impl ClaimInput {
+    /// Adds the normalized digest to this request's `digest`. That needs feature version 16.
+    pub(crate) fn note_escapes(&self, digest: &mut RequestDigest) {
+        let Some(target) = self.target_with_query() else { return };
+        let normalized = match escapes::normalized(target) {
+            Some(_) => self.digest_like(digest, Escapes::Normalized).fingerprint.digest,
+            None => digest.fingerprint.digest,
+        };
+        digest.set_normalized(normalized);
+    }
+
+    /// The digest with which a claim goes on after the shard has rejected `own` for `stored`, or
+    /// `None` if the key is in use for another request.
+    pub(crate) fn redigest(
+        &self,
+        stored: &RequestDigest,
+        own: &RequestDigest,
+    ) -> Option<RequestDigest> {
+        let Some(mut digest) = self.matching(stored, own) else { return own.ruling_out(stored) };
+
+        // The claim may start a generation, whose retries may have yet other escapes.
+        if own.normalized().is_some() {
+            digest.set_normalized(self.digest_like(stored, Escapes::Normalized).fingerprint.digest);
+        }
+        digest.set_details(own.details().unwrap_or_default().to_vec()).ok()?;
+        Some(digest)
+    }
+
+    /// Recomputes the digest if `stored` may have other rules, another version or another spelling
+    /// of the target than `own`. Returns it only if it then matches `stored`.
+    fn matching(&self, stored: &RequestDigest, own: &RequestDigest) -> Option<RequestDigest> {
+        // The replay would be addressed to the first attempt.
+        let has_envelope = Protocol::of_fingerprint(&stored.fingerprint).has_envelope();
+        if has_envelope && !self.protocol.has_envelope() {
+            return None;
+        }
+
+        let others = self.request().map(|request| request.with_other_targets()).unwrap_or_default();
+        let others = others.into_iter().map(ClaimContent::Request);
+        let others = Vec::from_iter(others.map(|content| Self { content, ..self.clone() }));
+
+        let differs =
+            stored.fingerprint.version != own.fingerprint.version || stored.rules() != own.rules();
+        let inputs = differs.then_some(self).into_iter().chain(&others);
+        let mut as_sent = inputs.map(|input| input.digest_like(stored, Escapes::AsSent));
+        as_sent.find(|digest| digest.fingerprint == stored.fingerprint).or_else(|| {
+            let mut inputs = [self].into_iter().chain(&others);
+            let is_new = stored.fingerprint != own.fingerprint;
+            inputs.find_map(|input| input.with_stored_escapes(stored).filter(|_| is_new))
+        })
+    }
+
+    /// This request's digest with the fingerprint of `stored`, if the two requests differ only in
+    /// the escapes of their queries.
+    fn with_stored_escapes(&self, stored: &RequestDigest) -> Option<RequestDigest> {
+        self.target_with_query()?;
+
+        let mut digest = self.digest_like(stored, Escapes::Normalized);
+        if digest.fingerprint != normalized_fingerprint(stored) {
+            return None;
+        }
+        digest.fingerprint = stored.fingerprint;
+        Some(digest)
+    }
+
+    /// This request's digest under the rules and the version of `other`.
+    fn digest_like(&self, other: &RequestDigest, escapes: Escapes) -> RequestDigest {
+        self.digest(other.rules(), Protocol::of_fingerprint(&other.fingerprint), escapes)
+    }
+
+    fn target_with_query(&self) -> Option<&str> {
+        Some(self.request()?.compared_target()).filter(|target| target.contains('?'))
+    }
+}
+
+/// The fingerprint that a request would have with the usual escapes, as far as its digest shows.
+/// Feature version 15 keeps that in the details, and earlier ones do not keep it.
+pub(crate) fn normalized_fingerprint(digest: &RequestDigest) -> Fingerprint {
+    let in_details = || Details::of_digest(digest).comparison.normalized_digest;
+    let normalized = digest.normalized().or_else(in_details);
+    Fingerprint { digest: normalized.unwrap_or(digest.fingerprint.digest), ..digest.fingerprint }
+}
