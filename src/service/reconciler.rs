@@ -211,7 +211,12 @@ async fn keep_scanning(
     loop {
         let (started, now) = (Instant::now(), backend.time());
         let is_full = started >= next_full;
-        let since = if is_full { now.minus(max_age) } else { scanned_at.minus(SCAN_OVERLAP) };
+        // After an accepted step, a young record may be anywhere in the queue.
+        let may_have_stepped = now.since(backend.cluster_time().set_at) <= max_age;
+        let since = match is_full {
+            true => now.minus(max_age).filter(|_| !may_have_stepped),
+            false => scanned_at.minus(SCAN_OVERLAP),
+        };
         match scan(backend, targets, since.unwrap_or_default(), began_at).await {
             Ok(scanned) => {
                 for ((feed, all), new) in feeds.iter().zip(&mut found).zip(scanned) {
@@ -241,6 +246,7 @@ async fn scan(
     began_at: Timestamp,
 ) -> Result<Vec<Candidates>, SubmitError> {
     let (now, mut after) = (backend.time(), Some((since, RecordName::from_bytes(Vec::new()))));
+    let set_at = backend.cluster_time().set_at;
     let mut found = vec![Candidates::new(); targets.all.len() * QUEUES];
     loop {
         let page = backend.indeterminate_led(after, SCAN_PAGE).await?;
@@ -253,8 +259,11 @@ async fn scan(
             let is_new =
                 generation.is_held() && lookup.is_none_or(|it| it.result == LookupResult::NotFound);
             let at = target * QUEUES + usize::from(is_new && !settings.has_own_rate);
+            // A step corrects a record only when it is read, which its first attempt here does.
+            let is_uncorrected = generation.first_granted_at < set_at;
+            let lag = if is_uncorrected { generation.clock_lag } else { Millis::ZERO };
             if lookup.is_none_or(|it| it.next_at.is_some() || it.at < began_at)
-                && allows_lookup(&listed.record, settings.max_age, now)
+                && allows_lookup(&listed.record, settings.max_age.plus(lag), now)
                 && found[at].len() < CANDIDATES_MAX
                 // A name that was abandoned for key digests can no longer be read.
                 && backend.stored_name(&listed.name).is_ok_and(|stored| stored == listed.name)

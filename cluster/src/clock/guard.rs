@@ -59,7 +59,7 @@ pub(crate) struct EntryTime {
     pub(crate) at: Timestamp,
     /// The era of cluster time; `None` if `at` is the wall time, because there is none yet.
     pub(crate) era: Option<u64>,
-    /// Whether the wall clock is ahead of `at`.
+    /// Whether the wall clock is ahead of `at`, or the median of all wall clocks may be.
     pub(crate) may_lag: bool,
     /// Whether only a replica group confirms `at`. See [`ClockGuard::is_confirmed_by`].
     pub(crate) is_minority: bool,
@@ -148,7 +148,10 @@ impl ClockGuard {
     /// # Errors
     /// If the clock is not trusted.
     pub(crate) fn stamp(&self) -> Result<Timestamp, ClockFault> {
-        self.entry_time().map(|time| time.at)
+        let mut state = self.lock();
+        let now = self.read();
+        Self::check_trust(&mut state, now)?;
+        Ok(state.timeline.report(now).time())
     }
 
     /// Like [`Self::stamp`], with what a shard has to know about the timestamp.
@@ -160,7 +163,9 @@ impl ClockGuard {
         let own = state.timeline.report(now);
         let at = own.time();
         let is_minority = !state.has_majority(now);
-        Ok(EntryTime { at, era: own.era(), may_lag: now.wall.since(at) > STEP_MIN, is_minority })
+        // This node's wall clock may be the one that has missed an outage.
+        let may_lag = now.wall.since(at) > STEP_MIN || self.lag_max(&state, now) > Millis::ZERO;
+        Ok(EntryTime { at, era: own.era(), may_lag, is_minority })
     }
 
     /// Whether this process may issue timestamps.

@@ -216,6 +216,23 @@ impl Offsets {
         Some(base_us(now.wall, now.boot) - low_us.midpoint(high_us))
     }
 
+    /// How far the median is ahead of the local clock at most, in microseconds. The missing clocks
+    /// may all be ahead, so the estimate of [`Self::status`] can be far too low. Without a
+    /// majority, the latest clock that was ever sampled takes the median's place.
+    pub(super) fn median_ahead_max_us(&self, now: ClockSample, counts_own: bool) -> Option<i64> {
+        let own_us = base_us(now.wall, now.boot);
+        let own = counts_own.then_some(own_us);
+        let members = self.members - usize::from(!counts_own);
+
+        let mut bases = Vec::from_iter(self.counted(now).map(|peer| peer.best.base_us).chain(own));
+        let latest_us = if bases.len() > members / 2 {
+            median_range(&mut bases, members).1
+        } else {
+            self.peers.values().map(|peer| peer.best.base_us).chain(own).max()?
+        };
+        Some(latest_us - own_us)
+    }
+
     /// The clocks that count towards the median and have recent samples.
     fn counted(&self, now: ClockSample) -> impl Iterator<Item = &PeerClock> {
         let counted = self.peers.iter().filter(|(peer, _)| !self.listeners.contains(peer));

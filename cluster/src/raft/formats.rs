@@ -92,7 +92,8 @@ fn extended_batch() -> Format {
     let sample = |seed: &[u8]| {
         let bytes = (ANY.sample)(seed)?;
         let entry: LogEntry = codec::decode(codec::EXTENDED_BATCH, &bytes).ok()?;
-        (!entry.directives.contains(&Directive::CorrectAll)).then_some(bytes)
+        let is_newer = |it: &Directive| matches!(it, Directive::CorrectAll | Directive::Lag(_));
+        (!entry.directives.iter().any(is_newer)).then_some(bytes)
     };
     Format { sample, ..ANY }
 }

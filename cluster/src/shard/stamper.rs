@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::clock::{self, ClockGuard};
 use crate::error::SubmitError;
-use crate::features::{ActiveVersion, CLUSTER_TIME, RELEASE_0_10};
+use crate::features::{ActiveVersion, CLUSTER_TIME, RELEASE_0_10, RELEASE_0_11};
 use crate::raft::{Replica, TimeMark};
 
 /// How long a new leader may take to apply its log before it reports a step.
@@ -30,6 +30,8 @@ pub(super) struct Stamp {
     reading: Option<ClockReading>,
     /// How far an application's clock may be ahead of `at`.
     lag: Millis,
+    /// How far a majority of the nodes' wall clocks is certainly ahead of it.
+    proven_lag: Millis,
     /// The active feature version.
     version: u16,
     /// Whether the shard has to learn of the reading even if there is no command.
@@ -49,6 +51,9 @@ impl Stamp {
                     journal.clock_lag = Some(self.lag);
                 }
             }
+        }
+        if self.reading.is_some() && self.version >= RELEASE_0_11 && self.lag > Millis::ZERO {
+            directives.push(Directive::Lag(self.proven_lag));
         }
         LogEntry::new(Batch { at: self.at, order: None, commands }, directives)
     }
@@ -80,6 +85,8 @@ impl Stamper {
             // which does no harm.
             let lag = self.guard.lag();
             let now = self.guard.entry_time().map_err(|_| SubmitError::ClockNotTrusted)?;
+            // This one must not be too long, so it is read afterwards.
+            let proven_lag = if lag > Millis::ZERO { self.guard.proven_lag() } else { lag };
             if now.is_minority && !self.guard.is_confirmed_by(&self.replica.voters()) {
                 return Err(SubmitError::ClockNotTrusted);
             }
@@ -115,6 +122,7 @@ impl Stamper {
                 at: now.at,
                 reading,
                 lag,
+                proven_lag,
                 version,
                 is_urgent: is_step && is_used && now.era.is_some(),
             });

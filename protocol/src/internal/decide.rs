@@ -108,7 +108,7 @@ use crate::internal::record::{
 };
 use crate::lease::{Fence, TOMBSTONE_LIFE};
 use crate::response::StoredResponse;
-use crate::time::Timestamp;
+use crate::time::{Millis, Timestamp};
 
 use row::Row;
 
@@ -261,6 +261,7 @@ impl Generation {
             history: self.history.clone(),
             journal: self.journal.clone(),
             stored: self.stored.as_ref().filter(|_| !has_ended).cloned(),
+            clock_lag: if has_ended { Millis::ZERO } else { self.clock_lag },
         }
     }
 

@@ -22,6 +22,7 @@ envelope! { struct Generation {
     9 @ 8 => lineage,
     10 @ 8 => journal,
     11 @ 9 => stored,
+    12 @ 16 => clock_lag,
 }}
 
 envelope! { struct Tombstone { watermark, keep_until; 1 @ 8 => history } }

@@ -2,6 +2,7 @@
 
 mod clock;
 mod extended;
+mod lag;
 mod memory;
 mod shard_command;
 
@@ -14,7 +15,7 @@ use crate::internal::naming::Qualifier;
 use crate::internal::record::Record;
 use crate::lease::Fence;
 use crate::scope::RecordName;
-use crate::time::Timestamp;
+use crate::time::{Millis, Timestamp};
 
 pub use clock::{ClockReading, ShardClock};
 pub use extended::{Directive, ExtendedMachine, LogEntry, ShardExtension};
@@ -70,6 +71,19 @@ pub struct Machine {
     pub claimable_from: u64,
 }
 
+/// What an entry's directives say about the times of its records.
+#[derive(Clone, Copy)]
+struct Timing {
+    corrections: Corrections,
+    /// See [`Directive::Lag`].
+    lag: Option<Millis>,
+}
+
+impl Timing {
+    /// That of an entry without directives.
+    const BASIC: Self = Self { corrections: Corrections::Basic, lag: None };
+}
+
 impl Machine {
     /// Applies the commands of the entry at `index` and returns their outputs in order.
     ///
@@ -99,13 +113,13 @@ impl Machine {
         qualifiers: &[Option<Qualifier>],
     ) -> Result<Vec<CommandOutput>, S::Error> {
         let extension = ShardExtension::default();
-        self.apply_batch(&extension, Corrections::Basic, records, index, batch, qualifiers)
+        self.apply_batch(&extension, Timing::BASIC, records, index, batch, qualifiers)
     }
 
     fn apply_batch<S: RecordStore>(
         &mut self,
         extension: &ShardExtension,
-        corrections: Corrections,
+        timing: Timing,
         records: &mut S,
         index: u64,
         batch: &Batch,
@@ -119,8 +133,7 @@ impl Machine {
         let mut responses = Vec::with_capacity(batch.commands.len());
         for (position, command) in batch.commands.iter().enumerate() {
             let qualifier = qualifiers.get(position).copied().flatten();
-            let outcome =
-                machine.run(extension, corrections, records, index, command, qualifier)?;
+            let outcome = machine.run(extension, timing, records, index, command, qualifier)?;
             responses.push(CommandOutput { outcome, basis: shard_position });
         }
         *self = machine;
@@ -156,7 +169,7 @@ impl Machine {
     fn run<S: RecordStore>(
         &mut self,
         extension: &ShardExtension,
-        corrections: Corrections,
+        timing: Timing,
         records: &mut S,
         index: u64,
         command: &Command,
@@ -185,7 +198,7 @@ impl Machine {
             return Ok(Outcome::OtherNaming { naming: self.naming });
         }
         let mut before = records.get(name)?;
-        let corrected = before.as_ref().and_then(|record| match corrections {
+        let corrected = before.as_ref().and_then(|record| match timing.corrections {
             Corrections::Basic => extension.clock.correct(record, self.time),
             Corrections::All => extension.clock.correct_all(record, self.time),
         });
@@ -204,12 +217,18 @@ impl Machine {
                 return Ok(outcome);
             }
         }
-        let corrected_claim = match corrections {
+        let corrected_claim = match timing.corrections {
             Corrections::Basic => None,
             Corrections::All => extension.clock.correct_claim(command, self.time),
         };
         let command = corrected_claim.as_ref().unwrap_or(command);
-        let decision = decide(&self.context(extension, index, qualifier), before.as_ref(), command);
+        let renewed = timing.lag.and_then(|_| lag::with_renewed_journal(before.as_ref(), command));
+        let record = renewed.as_ref().or(before.as_ref());
+
+        let mut decision = decide(&self.context(extension, index, qualifier), record, command);
+        if let Some(lag) = timing.lag {
+            lag::note(&mut decision, lag);
+        }
         match &decision.next {
             RecordChange::Keep => {}
             RecordChange::Put(after) => records.replace(name, before.as_ref(), Some(after))?,

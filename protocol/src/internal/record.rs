@@ -132,6 +132,9 @@ pub struct Generation {
     pub journal: Option<Box<Journal>>,
     /// The request itself, until it has an outcome, if the operation has `resume_for`.
     pub stored: Option<Box<StoredRequest>>,
+    /// How far `first_granted_at` is known to be too early, until the request has ended. See
+    /// [`Self::age`].
+    pub clock_lag: Millis,
 }
 
 impl Generation {

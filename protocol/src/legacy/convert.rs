@@ -178,6 +178,7 @@ impl From<old::Generation> for new::Generation {
             cause,
             lineage: None,
             stored: None,
+            clock_lag: crate::Millis::ZERO,
             journal: None,
             release: trail.as_ref().and_then(|trail| trail.release),
             trail: trail.map(|trail| boxed(*trail)),

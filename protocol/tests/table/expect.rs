@@ -144,6 +144,7 @@ impl Case<'_> {
             release: None,
             lineage: None,
             stored: None,
+            clock_lag: Millis::ZERO,
             journal: None,
             terms: fixture::claimed_terms(),
             first_granted_at: at(NOW),

@@ -99,6 +99,7 @@ fn generation(facts: &Facts, state: State) -> Generation {
         release: None,
         lineage: None,
         stored: None,
+        clock_lag: Millis::ZERO,
         journal: None,
         terms: RecordPolicy {
             retention: retention(facts),

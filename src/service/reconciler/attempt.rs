@@ -143,11 +143,12 @@ impl Worker<'_> {
             _ => Values::of(self.target, name, generation),
         };
         let values = values.and_then(|values| values.require_all(self.target));
-        // The API has also aged while cluster time stood still.
-        let clock = self.backend.cluster_time();
-        let api_time = read.time.plus(clock.latest().since(clock.time));
+        // The API has also aged while cluster time stood still. If that step has been accepted
+        // since the read, it still counts as lag here.
+        let lag = self.backend.cluster_time().latest().since(read.time);
+        let is_remembered = generation.age(read.time, lag) <= self.target.settings.max_age;
         let release = match (progress.spans_restore(read.epoch), &values) {
-            _ if !self.is_young(generation, api_time) => None,
+            _ if !is_remembered => None,
             // The API may know a request only by its last step.
             _ if generation.may_have_steps() => None,
             (false, _) => self.target.settings.release,
@@ -187,7 +188,7 @@ impl Worker<'_> {
         Ok(Some(Conclusion { result: result.name(), error }))
     }
 
-    /// Whether the API is still expected to remember the request.
+    /// Whether the request is still looked up at shard time `at`.
     fn is_young(&self, generation: &Generation, at: Timestamp) -> bool {
         at.since(generation.first_granted_at) <= self.target.settings.max_age
     }

@@ -177,6 +177,7 @@ impl Stored {
             release: None,
             lineage: None,
             stored: None,
+            clock_lag: protocol::Millis::ZERO,
             journal: None,
             terms: operation.record_policy(),
             first_granted_at: Timestamp::ZERO,

@@ -1,5 +1,7 @@
 //! Wall clocks that are wrong on a majority of the nodes, under libfaketime.
 
+mod lag;
+
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

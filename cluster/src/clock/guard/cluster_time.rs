@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::super::offsets::ClockSample;
-use super::super::timeline::{TimeReport, shifted, step_ms};
+use super::super::timeline::{STEP_MIN, TimeReport, shifted, step_ms};
 use super::{ClockGuard, State};
 use crate::runtime::random;
 use crate::types::NodeId;
@@ -24,6 +24,9 @@ pub struct ClusterTime {
     pub step_ms: Option<i64>,
     /// Whether that step is too large to be followed without an operator.
     pub needs_acceptance: bool,
+    /// How far that median may be ahead of it. This exceeds the step while nodes are missing and
+    /// the others disagree.
+    lag_max: Millis,
 }
 
 impl ClusterTime {
@@ -33,10 +36,11 @@ impl ClusterTime {
         shifted(self.time, self.step_ms.unwrap_or(0).min(0))
     }
 
-    /// The later of cluster time and the median wall time. Use it for a limit that the memory of
-    /// another system sets, because that system has aged while no node was running.
+    /// The later of cluster time and the latest that the median wall time can be. Use it for a
+    /// limit that the memory of another system sets, because that system has aged while no node was
+    /// running.
     pub fn latest(&self) -> Timestamp {
-        shifted(self.time, self.step_ms.unwrap_or(0).max(0))
+        shifted(self.time, self.step_ms.unwrap_or(0).max(0)).max(self.time.plus(self.lag_max))
     }
 }
 
@@ -84,6 +88,7 @@ impl ClockGuard {
             set_at: own.began(),
             step_ms: wall.and_then(|wall| step_ms(own.time(), wall)),
             needs_acceptance: wall.is_some_and(|wall| !own.may_follow(wall)),
+            lag_max: self.lag_max(&state, now),
         }
     }
 
@@ -92,6 +97,21 @@ impl ClockGuard {
     pub(crate) fn lag(&self) -> Millis {
         let clock = self.cluster_time();
         clock.latest().since(clock.time).max(self.report().large_set_back().unwrap_or_default())
+    }
+
+    /// How far a majority of the wall clocks is certainly ahead of cluster time.
+    pub(crate) fn proven_lag(&self) -> Millis {
+        let mut state = self.lock();
+        let now = self.read();
+        let wall = Self::agreed_wall(&mut state, now).filter(|_| state.offsets.has_majority(now));
+        lag_behind(state.timeline.report(now), wall)
+    }
+
+    /// How far the median wall time may be ahead of cluster time.
+    pub(super) fn lag_max(&self, state: &State, now: ClockSample) -> Millis {
+        let ahead_us = state.offsets.median_ahead_max_us(now, !self.own.is_gateway());
+        let wall = ahead_us.map(|ahead_us| shifted(now.wall, ahead_us / 1000));
+        lag_behind(state.timeline.report(now), wall)
     }
 
     /// Whether cluster time is known to agree with that of a majority.
@@ -157,6 +177,12 @@ impl ClockGuard {
         let status = state.offsets.status(now);
         Some(shifted(now.wall, -status.trust.ok().and(status.offset_us)? / 1000))
     }
+}
+
+/// How far `wall` is ahead of the cluster time in `report`, if that is more than skew.
+fn lag_behind(report: TimeReport, wall: Option<Timestamp>) -> Millis {
+    let lag = report.era().and(wall).map(|wall| wall.since(report.time()));
+    lag.filter(|lag| *lag > STEP_MIN).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,9 +1,14 @@
 //! Detects format changes without a version change, which would make nodes misread data. Swapping
 //! two enum variants with identical fields is not detected.
 
+use protocol::Millis;
+use protocol::internal::Record;
+use protocol::internal::machine::Directive;
 use sha2::{Digest, Sha256};
 
 use super::formats;
+use crate::codec::{self, Encoding, Enveloped};
+use crate::compact::tests::{completed, json, packed};
 
 /// One line per format, with its version and a digest of its seeded sample values.
 const PINNED: &str = include_str!("pinned.txt");
@@ -52,6 +57,34 @@ fn every_released_format_is_still_read() {
         let is_read = PINNED.lines().any(|line| line == format);
         assert!(is_read, "keep reading this format, and give its successor a new name: {format}");
     }
+}
+
+/// Each is pinned by how it differs from the released form of the same record.
+#[test]
+fn normalized_digest_and_clock_lag_are_pinned() {
+    let released = completed(packed(&json(b"{}")));
+    let mut generation = released.generation().unwrap().clone();
+
+    generation.clock_lag = Millis::new(5);
+    let lagging = Record::from(generation.clone());
+    let mut expected = released.encode(Encoding::Envelope);
+    expected.splice(expected.len() - 1.., [12, 5, 0]);
+    assert_eq!(lagging.encode(Encoding::Envelope), expected);
+    assert_eq!(codec::version_for(&lagging), 16);
+    assert_eq!(codec::encode(0, &Directive::Lag(Millis::new(5))), [0, 3, 5]);
+
+    // The variant follows the format's version and the fingerprint.
+    let section = [&[1, 1][..], &[9; 32], &[0]].concat();
+    let mut expected = [codec::encode(0, &generation.print), section.clone()].concat();
+    assert_eq!(std::mem::replace(&mut expected[34], 2), 1);
+    generation.print.set_normalized([9; 32]);
+    assert_eq!(codec::encode(0, &generation.print), expected);
+
+    generation.clock_lag = Millis::ZERO;
+    let compact = Record::from(generation).encode(Encoding::Compact);
+    let section = [&[6, 1][..], &section].concat();
+    assert!(compact.windows(section.len()).any(|bytes| bytes == section));
+    assert_eq!(compact.len(), released.encode(Encoding::Compact).len() + section.len());
 }
 
 /// Expands a seed with a linear congruential generator. The output must never change.

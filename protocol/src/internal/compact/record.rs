@@ -59,6 +59,7 @@ impl CompactRecord {
             ref history,
             ref journal,
             stored: None,
+            clock_lag: Millis::ZERO,
         } = **generation
         else {
             return None;
@@ -142,6 +143,7 @@ impl CompactRecord {
             history: Vec::new(),
             journal: self.journal,
             stored: None,
+            clock_lag: Millis::ZERO,
         }))
     }
 }

@@ -5,7 +5,7 @@ use crate::internal::command::{Claim, Grant, Outcome, Replay, ShardPosition};
 use crate::internal::journal::Journal;
 use crate::internal::record::{Generation, Resolution, State, Tombstone, Watermark};
 use crate::lease::claim_ttl;
-use crate::time::Timestamp;
+use crate::time::{Millis, Timestamp};
 
 use super::row::Row;
 use super::{Context, Decision, quarantine, resume};
@@ -146,6 +146,7 @@ impl Generation {
             release: None,
             lineage: None,
             stored: None,
+            clock_lag: Millis::ZERO,
             terms: claim.terms,
             first_granted_at: context.now,
             granted_at: context.now,

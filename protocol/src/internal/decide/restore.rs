@@ -77,6 +77,7 @@ pub(super) fn import(context: &Context, row: Row<'_>, import: &Import) -> Decisi
         release: None,
         lineage: None,
         stored: None,
+        clock_lag: Millis::ZERO,
         terms: import.terms,
         first_granted_at: now,
         granted_at: now,
@@ -115,7 +116,12 @@ impl Generation {
             _ if recognised => self.state_after_lease(context),
             _ => State::Indeterminate { since: context.now },
         };
-        let restored = Self { granted_at: context.now, tainted: true, ..self.in_state(state) };
+        let restored = Self {
+            granted_at: context.now,
+            tainted: true,
+            clock_lag: Millis::ZERO,
+            ..self.in_state(state)
+        };
         let mut restored = restored
             .with_journal(Journal::restore)
             .with_journal(Journal::note_used)

@@ -137,6 +137,7 @@ fn generation(state: State, history: Vec<Resolution>) -> Generation {
         release: None,
         lineage: None,
         stored: None,
+        clock_lag: Millis::ZERO,
         journal: None,
         terms: RecordPolicy {
             retention: Retention::Forever,

@@ -15,6 +15,7 @@
 //! - With takeover: becomes fail-closed after a step back, or when the wall clocks get ahead of
 //!   cluster time. More time may have passed at the downstream than shard time shows. The same ends
 //!   takeover in a quarantine.
+//! - With a [noted lag](super::lag): the first grant moves by that lag, if the step accepts it.
 //! - `Forgotten`: its lifetime restarts.
 //! - From feature version 15, the unmeasured time is also left out of the lifetimes of stored
 //!   requests, of released generations and of tombstones that last for a retention.
@@ -300,7 +301,21 @@ fn unfinished(
         }
         moved.granted_at = step.to;
     }
-    moved
+    without_lag(moved, steps)
+}
+
+/// Dates the first grant on the clock after `steps`, if the first of them has accepted the lag at
+/// that grant. After any other step, that lag proves nothing.
+fn without_lag(mut generation: Generation, steps: &[ClockStep]) -> Generation {
+    if generation.clock_lag == Millis::ZERO {
+        return generation;
+    }
+
+    if let Some(step) = steps.first().filter(|step| !step.ends_takeover) {
+        let dated = generation.first_granted_at.plus(generation.lag_within(step.unmeasured));
+        generation.first_granted_at = dated.min(generation.granted_at);
+    }
+    Generation { clock_lag: Millis::ZERO, ..generation }
 }
 
 #[cfg(test)]

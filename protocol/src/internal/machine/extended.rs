@@ -3,9 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::clock::{ClockReading, Corrections, ShardClock};
-use super::{Machine, RecordStore};
+use super::{Machine, RecordStore, Timing};
 use crate::internal::command::{Batch, CommandOutput};
 use crate::internal::naming::Qualifier;
+use crate::time::Millis;
 
 /// An instruction to the whole shard, applied before the batch of its entry. The order of the
 /// variants is part of the log format.
@@ -20,6 +21,10 @@ pub enum Directive {
     #[doc(hidden)]
     #[serde(serialize_with = "crate::internal::envelope::unit_since::<15, _>")]
     CorrectAll,
+    /// The wall clocks may be ahead of the entry's timestamp, and a majority of them is this far
+    /// ahead.
+    #[doc(hidden)]
+    Lag(#[serde(serialize_with = "crate::internal::envelope::since::<16, _, _>")] Millis),
 }
 
 /// One entry of a shard's log.
@@ -85,16 +90,17 @@ impl ExtendedMachine {
     ) -> Result<Vec<CommandOutput>, S::Error> {
         let Self { machine, extension } = self;
         let mut qualifiers: &[_] = &[];
-        let mut corrections = Corrections::Basic;
+        let mut timing = Timing::BASIC;
         for directive in &entry.directives {
             match directive {
                 Directive::Clock(reading) => {
                     extension.clock.observe(machine, index, entry.batch.at, reading);
                 }
                 Directive::Qualifiers(listed) => qualifiers = listed,
-                Directive::CorrectAll => corrections = Corrections::All,
+                Directive::CorrectAll => timing.corrections = Corrections::All,
+                Directive::Lag(lag) => timing.lag = Some(*lag),
             }
         }
-        machine.apply_batch(extension, corrections, records, index, &entry.batch, qualifiers)
+        machine.apply_batch(extension, timing, records, index, &entry.batch, qualifiers)
     }
 }

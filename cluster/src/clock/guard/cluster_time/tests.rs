@@ -180,6 +180,39 @@ async fn node_that_missed_time_stamps_nothing_until_it_is_realigned() {
     nodes.expect(0, 0);
 }
 
+/// What a node takes for the lag in whole days: at least, at most, and whether there may be any.
+fn lag_in_days(guard: &ClockGuard) -> (i64, i64, bool) {
+    let days = |lag: Millis| (lag.get() as f64 / DAY as f64).round() as i64;
+    let clock = guard.cluster_time();
+    assert_eq!(days(clock.latest().since(clock.time)), days(guard.lag()));
+    (days(guard.proven_lag()), days(guard.lag()), guard.entry_time().unwrap().may_lag)
+}
+
+#[tokio::test(start_paused = true)]
+async fn lag_is_proven_only_by_a_majority_and_ruled_out_only_by_one() {
+    for count in [3, 5] {
+        let mut nodes = Nodes::start(count).await;
+        let last = count - 1;
+        nodes.clocks[last].jump_to(20 * DAY);
+        nodes.run(1).await;
+        assert_eq!(lag_in_days(&nodes.guards[last - 1]), (0, 0, false));
+
+        // The nodes that are missing may agree with either.
+        nodes.region = count as u64 / 2;
+        nodes.run(12).await;
+        assert_eq!(lag_in_days(&nodes.guards[last - 1]), (0, 20, true));
+
+        nodes.set_clocks(20 * DAY);
+        nodes.run(1).await;
+        assert_eq!(lag_in_days(&nodes.guards[last - 1]), (20, 20, true));
+
+        nodes.set_clocks(0);
+        nodes.clocks[last].jump_to(-20 * DAY);
+        nodes.run(1).await;
+        assert_eq!(lag_in_days(&nodes.guards[last - 1]), (0, 0, false));
+    }
+}
+
 /// Seven nodes, of which the first three hold a zone-surviving home and are cut off.
 async fn isolated_region() -> Nodes {
     let mut nodes = Nodes::start(7).await;

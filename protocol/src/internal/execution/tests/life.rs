@@ -299,6 +299,7 @@ pub(super) fn generation(first: u64, current: u64, state: State) -> Record {
         release: None,
         lineage: None,
         stored: None,
+        clock_lag: Millis::ZERO,
         journal: None,
         terms: terms(),
         first_granted_at: leader_time(BEGUN),

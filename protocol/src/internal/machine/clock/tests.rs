@@ -1,6 +1,7 @@
 //! Drives a shard with clocks that step, and judges it by real time.
 
 mod journals;
+mod lag;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -54,6 +55,8 @@ struct Shard {
     may_lag: bool,
     /// Whether feature version 15 is active.
     corrects_all: bool,
+    /// See [`Directive::Lag`].
+    lag: Option<Millis>,
 }
 
 impl Shard {
@@ -76,6 +79,7 @@ impl Shard {
         let reading = ClockReading::new(self.era, self.may_lag, measured, measured_in);
         let mut directives = Vec::from_iter((self.era > 0).then_some(Directive::Clock(reading)));
         directives.extend(self.corrects_all.then_some(Directive::CorrectAll));
+        directives.extend(self.lag.map(Directive::Lag));
         let batch = Batch { at: self.clock(), order, commands };
         (self.index, self.real_at_entry) = (self.index + 1, self.real);
         let entry = LogEntry::new(batch, directives);

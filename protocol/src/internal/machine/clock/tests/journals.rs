@@ -1,7 +1,7 @@
 //! Journals, stored requests and released keys, across outages and steps.
 
 use super::*;
-use crate::internal::journal::{Access, Database, Journal, Marker, Sender};
+use crate::internal::journal::{Access, Database, Journal, Marker, Miss, Sender};
 use crate::internal::steps::{Report, Steering, Step};
 use crate::internal::stored::{Obstacle, StoredRequest};
 
@@ -99,6 +99,22 @@ fn journal_expires_a_retention_after_its_first_attempt_by_the_wall_clock() {
         shard.real += LEASE;
         let (_, second) = shard.attempt(&journal_claim(is_required, Some(2 * OUTAGE))).unwrap();
         assert_eq!(expiry(&second), expiry(&first));
+    }
+}
+
+#[test]
+fn retry_of_a_request_that_was_denied_before_an_outage_gets_a_whole_retention() {
+    // Release 0.10.0 sends no lag with its entries, and must be followed when they are replayed.
+    for (lag, added) in [(Some(Millis::ZERO), OUTAGE), (None, 0)] {
+        let mut shard = Shard::new();
+        let (grant, first) = shard.attempt(&journal_claim(true, Some(0))).unwrap();
+        shard.submit(Command::Miss { name: name(0), grant, miss: Miss::Denied, steps: None });
+
+        shard.real += HOUR;
+        shard.lag = lag;
+        let (_, second) = shard.attempt(&journal_claim(true, Some(OUTAGE))).unwrap();
+        assert_eq!(second.since, first.since);
+        assert_eq!(expiry(&second), shard.clock().plus(Millis::new(added + WEEK)));
     }
 }
 
