@@ -7,16 +7,19 @@
 //!
 //! An empty body would not do instead. It would contradict the stored headers, and an empty `405`
 //! counts as a router's, which frees its key for another spelling of the path.
+//!
+//! A page that quotes its path frees the key in that way too, so its verdict is stored without it.
 
 use protocol::RecordName;
 use protocol::response::{StoredBody, StoredResponse};
 
 use super::metrics;
 use super::store_policy::summary;
+use crate::protocols::effect::router;
 use crate::service::backend::Store;
 
 /// A body up to this size stays, because it takes about as much as the rest of its record. That
-/// covers a handler's short refusal, and the pages by which `misrouted` recognises a router.
+/// covers a handler's short refusal, and the stock pages of routers.
 const KEPT_BYTES_MAX: usize = 512;
 
 /// Removes the page from the response to an unverified caller, unless `store` can spare its room.
@@ -24,7 +27,7 @@ pub(super) fn fit(response: &mut StoredResponse, store: &Store, name: &RecordNam
     if let Some(page) = page(response)
         && !keeps(page, store, name)
     {
-        response.body = summary(page);
+        *response = without_page(response, page);
     }
 }
 
@@ -35,8 +38,7 @@ pub(crate) fn fit_with_alternative(
     name: &RecordName,
 ) -> Option<StoredResponse> {
     let page = page(response)?;
-    let headers = response.headers.clone();
-    let mut other = StoredResponse { status: response.status, headers, body: summary(page) };
+    let mut other = without_page(response, page);
     if !keeps(page, store, name) {
         std::mem::swap(response, &mut other);
     }
@@ -47,6 +49,11 @@ pub(crate) fn fit_with_alternative(
 fn page(response: &StoredResponse) -> Option<&[u8]> {
     let StoredBody::Whole(body) = &response.body else { return None };
     (matches!(response.status, 404 | 405) && body.len() > KEPT_BYTES_MAX).then_some(body)
+}
+
+fn without_page(response: &StoredResponse, page: &[u8]) -> StoredResponse {
+    let headers = response.headers.iter().cloned().chain(router::verdict(response)).collect();
+    StoredResponse { status: response.status, headers, body: summary(page) }
 }
 
 fn keeps(page: &[u8], store: &Store, name: &RecordName) -> bool {

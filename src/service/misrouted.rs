@@ -6,13 +6,12 @@
 use std::time::Instant;
 
 use cluster::SubmitError;
-use http::HeaderValue;
 use http::header::{CONTENT_ENCODING, LOCATION};
 use http::response::Parts;
 use protocol::internal::record::{Generation, State};
 use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
 use protocol::lease::FORGET_WAIT;
-use protocol::response::{StoredBody, StoredHeader};
+use protocol::response::StoredHeader;
 use sha2::{Digest, Sha256};
 
 use super::backend::Store;
@@ -40,15 +39,19 @@ pub(crate) fn shadow_mark(
         && router::handler_mark(status, &head.headers).is_none()
         && match status {
             301 => location() == Some(router::path_hash(path)),
-            _ => is_routers_rejection(operation, path, &rejection),
+            _ => is_routers_rejection(operation, path, status, |path, trusts_stock_page| {
+                rejection.is_routers(path, trusts_stock_page)
+            }),
         };
     is_routers.then(|| StoredHeader { name: SHADOW_MARK.to_owned(), value: digest(path) })
 }
 
+/// `is_routers` judges the page, with the arguments of [`Rejection::is_routers`].
 fn is_routers_rejection(
     operation: &OperationSettings,
     path: &str,
-    rejection: &Rejection<'_>,
+    status: u16,
+    is_routers: impl FnOnce(u32, bool) -> bool,
 ) -> bool {
     // The policy declares that a handler serves its routes and aliases.
     if operation.routes().any(|route| route.is_spelled_by(path)) {
@@ -58,8 +61,8 @@ fn is_routers_rejection(
     let is_misspelled = operation.route.is_some()
         && !operation.routes().any(|route| route.is_of(route.method(), path));
     // An application may serve both spellings, and its handlers send the stock 404 too.
-    let trusts_stock_page = is_misspelled && rejection.status == 405;
-    rejection.is_routers(router::path_hash(path), trusts_stock_page)
+    let trusts_stock_page = is_misspelled && status == 405;
+    is_routers(router::path_hash(path), trusts_stock_page)
 }
 
 fn digest(path: &str) -> Vec<u8> {
@@ -136,8 +139,7 @@ fn is_misrouted(
         return location.is_some_and(|it| [path, sent].map(router::path_hash).contains(&it));
     }
 
-    let StoredBody::Whole(body) = &first.response.body else { return false };
-    let encoding = header(CONTENT_ENCODING.as_str());
-    let encoding = encoding.and_then(|header| HeaderValue::from_bytes(&header.value).ok());
-    is_routers_rejection(operation, path, &Rejection { status, encoding: encoding.as_ref(), body })
+    is_routers_rejection(operation, path, status, |path, trusts_stock_page| {
+        router::is_stored_rejection(&first.response, path, trusts_stock_page)
+    })
 }

@@ -6,7 +6,7 @@ use http::header::{CONTENT_ENCODING, LOCATION};
 use http::{HeaderMap, HeaderValue};
 use percent_encoding::percent_decode_str;
 use protocol::policy::Effect;
-use protocol::response::StoredHeader;
+use protocol::response::{StoredBody, StoredHeader, StoredResponse};
 use serde_json::Value;
 
 use super::journal::JOURNAL;
@@ -29,6 +29,10 @@ pub(crate) fn path_hash(path: &str) -> u32 {
 pub(crate) fn redirected_path(location: &[u8]) -> Option<u32> {
     Some(path_hash(http::Uri::try_from(location).ok()?.path()))
 }
+
+/// Stands for a router's page that is not stored. Its value is the [`path_hash`] of the path that
+/// the page quoted. No client gets it, because a response without its body is never replayed.
+const NO_ROUTE: &str = "idempotency-no-route";
 
 /// The size of the largest page that can be a router's.
 const PAGE_BYTES_MAX: usize = 4096;
@@ -70,12 +74,44 @@ impl Rejection<'_> {
     /// `trusts_stock_page` also accepts a [`STOCK`] page. For a `404`, that is safe only if the
     /// handler may run again, as in a takeover.
     pub(crate) fn is_routers(&self, path: u32, trusts_stock_page: bool) -> bool {
-        let page = decompress::decode(self.encoding, self.body, PAGE_BYTES_MAX);
-        let page = page.filter(|page| page.len() <= PAGE_BYTES_MAX);
-        let Some(Ok(page)) = page.as_deref().map(str::from_utf8) else { return false };
-        (trusts_stock_page && STOCK.contains(&(self.status, page.trim_end())))
-            || quoted_path(page) == Some(path)
+        self.text().is_some_and(|page| {
+            (trusts_stock_page && STOCK.contains(&(self.status, page.trim_end())))
+                || quoted_path(&page) == Some(path)
+        })
     }
+
+    fn text(&self) -> Option<String> {
+        let page = decompress::decode(self.encoding, self.body, PAGE_BYTES_MAX)?;
+        (page.len() <= PAGE_BYTES_MAX).then(|| String::from_utf8(page.to_vec()).ok())?
+    }
+}
+
+/// Passes the page of a stored response to `read`, unless it was left out.
+fn with_page<T>(response: &StoredResponse, read: impl FnOnce(&Rejection<'_>) -> T) -> Option<T> {
+    let StoredBody::Whole(body) = &response.body else { return None };
+    let encoding = response.headers.iter().find(|it| it.name == CONTENT_ENCODING.as_str());
+    let encoding = encoding.and_then(|header| HeaderValue::from_bytes(&header.value).ok());
+    Some(read(&Rejection { status: response.status, encoding: encoding.as_ref(), body }))
+}
+
+/// The header to store in the place of the response's page, if that says that a path has no route.
+pub(crate) fn verdict(response: &StoredResponse) -> Option<StoredHeader> {
+    with_page(response, |page| quoted_path(&page.text()?))?.map(no_route)
+}
+
+/// Like [`Rejection::is_routers`], for a stored response, which may have only the page's
+/// [`verdict`].
+pub(crate) fn is_stored_rejection(
+    response: &StoredResponse,
+    path: u32,
+    trusts_stock_page: bool,
+) -> bool {
+    with_page(response, |page| page.is_routers(path, trusts_stock_page))
+        .unwrap_or_else(|| response.headers.contains(&no_route(path)))
+}
+
+fn no_route(path: u32) -> StoredHeader {
+    StoredHeader { name: NO_ROUTE.to_owned(), value: format!("{path:08x}").into_bytes() }
 }
 
 /// The [`path_hash`] of the path for which a page says that there is no route.
