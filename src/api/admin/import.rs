@@ -12,7 +12,7 @@ use protocol::internal::command::Import;
 use protocol::internal::{Command, Outcome};
 use protocol::naming::Qualifier;
 use protocol::response::StoredBody;
-use protocol::{Fingerprint, Timestamp, Token};
+use protocol::{Fingerprint, Millis, Timestamp, Token};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -39,6 +39,11 @@ use crate::service::claim_input::{ClaimContent, ClaimInput};
 use crate::service::naming::{Located, Subject};
 use crate::service::policy::retry::{BufferedRequest, Handled};
 use crate::service::submit;
+
+/// Exceeds the time from an import's call to its log entry, which the call's timeout and the clock
+/// skew bound. A shard takes an end that is less than a retention after that entry for a stated
+/// date, which a restore or a clock step may pass. Only a whole retention outlasts those.
+const COMMIT_MARGIN: Millis = Millis::from_secs(7);
 
 /// The body of `import`: the key's scope, the request as in a claim, and the response.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -200,7 +205,7 @@ async fn build_import(
         operation: record.operation,
         terms,
         response,
-        retain_until: until.or_else(|| terms.retention.until(now)),
+        retain_until: until.or_else(|| terms.retention.until(now.plus(COMMIT_MARGIN))),
         token: Token::new(rand::random()),
     };
     // After a change of naming, no request would look for a new record under this name.

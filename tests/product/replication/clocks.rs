@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::replication::standalone_gateways::Gateway;
 use crate::support::cluster::{Cluster, Setup};
+use crate::support::console::Admin;
 use crate::support::http::{Order, claims, send};
 use crate::support::policy::{SHORT_LEASES, admin, policy};
 use crate::support::upstream::{Upstream, whole};
@@ -285,6 +286,41 @@ fn restore_under_a_wrong_clock_keeps_every_outcome() {
         let end = format!("cluster end-quarantine --force --reason test --api {api}");
         nodes.cluster.cli(&end).await.unwrap();
         nodes.expect_replays().await;
+    });
+}
+
+#[test]
+#[ignore = "needs libfaketime"]
+#[allow(clippy::disallowed_methods, reason = "states a date by the wall clock")]
+fn restore_under_a_later_clock_keeps_an_import_unless_its_stated_end_has_passed() {
+    run(async {
+        let mut nodes = Skewed::start(1, 0).await;
+        let ops = Admin("ops", nodes.cluster.api(0));
+        let import = async |key: &str, expires_at: Option<&Value>| {
+            let line = json!({
+                "tenant": "a", "operation": "POST /orders", "key": key, "any_request": true,
+                "response": { "status": 201, "json": "imported" }, "expires_at": expires_at,
+            });
+            assert_eq!(ops.post("records/import", &line).await.json()["state"], "completed");
+        };
+        let undated = [0; 8].map(|_| fresh_key());
+        for key in &undated {
+            import(key, None).await;
+        }
+        let in_an_hour = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + 3600;
+        import("dated", Some(&json!(in_an_hour))).await;
+
+        nodes.expect_true_backup().await;
+        nodes.kill().await;
+        fs::remove_dir_all(nodes.file("data")).unwrap();
+        nodes.launch(TWO_DAYS).await;
+        nodes.cluster.cli("cluster restore backup --config 1.toml").await.unwrap();
+
+        let gateway = nodes.cluster.gateway(0);
+        for key in &undated {
+            assert_eq!(Order::new(key).deliver(gateway).await.json(), "imported");
+        }
+        assert!(!Order::new("dated").deliver(gateway).await.is_replay());
     });
 }
 
