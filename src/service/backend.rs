@@ -216,11 +216,20 @@ impl Store {
     }
 
     /// The database `id`, with the requests of a tenant's operation that may move to it.
-    pub(crate) fn database(&self, id: &str, operation: &str, tenant: &str) -> Database {
-        match self.client() {
-            Some(client) => RecordClient(client).database(id, operation, tenant),
-            None => Database { id: id.to_owned(), ..Database::default() },
+    ///
+    /// An acceptance from before a rename still covers the records that have the earlier name.
+    pub(crate) fn database(&self, id: &str, operation: &str, name: &RecordName) -> Database {
+        let Some(client) = self.client().map(RecordClient) else {
+            return Database { id: id.to_owned(), ..Database::default() };
+        };
+        let tenant = name.tenant().unwrap_or_default();
+        let mut database = client.database(id, operation, tenant);
+
+        let stored = name.scope().and_then(|scope| scope.operation);
+        if let Some(earlier) = stored.filter(|stored| stored != operation) {
+            database.replaces.extend(client.database(id, &earlier, tenant).replaces);
         }
+        database
     }
 
     /// The monotonic clock, for code that needs nothing else of the backend.

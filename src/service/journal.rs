@@ -82,12 +82,13 @@ pub(super) fn claim(
     // The hash of a plain name would let whoever reads a record guess a hidden key.
     let mut claim = JournalClaim::new(&store.stored_name(&name.with_home(None))?, resume.provider);
     let shared = ResumingOperation::named(&operation.name);
+    shared.inherit_suspension(store, operation.former_names());
     let has_journal = shared.with_state(store, |state| state.has_journal);
     claim.is_suspended = has_journal == Some(false);
     claim.spans_restore = policy.precedents.of(operation).is_some_and(|it| it.keeps_journal);
     if store.supports(RELEASE_0_6) {
         let tenant = name.tenant().unwrap_or_default();
-        let database = |id: &str| store.database(id, &operation.name, tenant);
+        let database = |id: &str| store.database(id, &operation.name, name);
         // A request keeps its mode, so the record may need this even if the policy does not.
         claim.sender = Some(match proof {
             Proof::None => Sender::Undeclared,

@@ -61,6 +61,14 @@ impl ResumingOperation {
         f(&mut self.lock(store).state)
     }
 
+    /// Keeps resuming suspended after a rename, which gives the handler no journal.
+    pub(super) fn inherit_suspension(self: &Arc<Self>, store: &Store, former_names: &[String]) {
+        let was_suspended = former_names.iter().any(|name| store.has_journal(name) == Some(false));
+        if was_suspended && self.with_state(store, |state| state.has_journal.is_none()) {
+            self.note_journal(store, false);
+        }
+    }
+
     /// Counts the response to an attempt at the record `name`, and learns from it. A wrong database
     /// in `progress` gets what the metadata says about it.
     pub(crate) fn observe(
@@ -76,7 +84,7 @@ impl ResumingOperation {
         if let Progress::Missed(Miss::WrongDatabase { database, .. }) = progress {
             let tenant = name.tenant().unwrap_or_default();
             self.databases.set_hint(tenant, &database.id);
-            let described = store.database(&database.id, &self.name, tenant);
+            let described = store.database(&database.id, &self.name, name);
             *database = Database { has_journal: database.has_journal, ..described };
         }
         // The response may be all that a handler without a journal ever sends, so it must stand.

@@ -3,6 +3,7 @@
 mod claims;
 mod databases;
 mod faults;
+mod former_names;
 mod guarantees;
 mod identity;
 mod next;
