@@ -11,9 +11,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::access::encryption::ENCRYPTION;
+use crate::configuration::namings::apply;
 use crate::recovery::backups::continuous::backed_up;
 use crate::recovery::backups::recreate;
 use crate::support::cluster::{Cluster, Setup};
+use crate::support::console::Admin;
 use crate::support::http::{self, Order};
 use crate::support::policy::{api_key, digest};
 use crate::support::upstream::Upstream;
@@ -425,5 +427,32 @@ fn check_backup(release: &str, exchanges: usize) {
         check_journals(&cluster, release, |journal| journal.in_backup).await;
         assert!(admin_get(&cluster, "/v1/admin/policy").await["policy"] == policy.as_str());
         assert_eq!(upstream.ledger().len(), 0);
+    });
+}
+
+#[test]
+fn records_of_0_9_0_follow_a_rotated_api_key_and_a_declared_rename() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let mut cluster = unpack("e531e907-encrypted", &upstream);
+        cluster.start(0, &[]);
+        cluster.ready().await;
+        Admin("ops", cluster.api(0)).features_active().await;
+
+        let shared = read(&cluster, "policy.toml")
+            .replace("tenant = \"users\"", "tenant = \"a\"")
+            .replace("\"stable\"", "\"rotating\"");
+        let rotated = shared
+            .replace(&digest(&api_key("a")), &digest(&api_key("next")))
+            .replace("name = \"payouts\"", "name = \"pay\"\nformer_names = [\"payouts\"]");
+        for policy in [shared, rotated] {
+            apply(&cluster, &policy).await;
+        }
+
+        let exchanges = read(&cluster, "exchanges.jsonl");
+        let exchanges = exchanges.replace("\"tenant\":\"a\"", "\"tenant\":\"next\"");
+        fs::write(cluster.folder.path().join("exchanges.jsonl"), exchanges).unwrap();
+        assert!(replay(&cluster, |it| it.tenant == "next" && it.status < 300).await > 0);
+        assert!(upstream.ledger().is_empty());
     });
 }

@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::workers::{Job, operation};
 use super::{apply, call, get, imports, start, with};
+use crate::recovery::backups::recreate;
 use crate::support::cluster::Cluster;
 use crate::support::http::Order;
 use crate::support::upstream::Upstream;
@@ -194,5 +195,54 @@ fn check_and_apply_warn_of_a_rename_without_the_line() {
                 warning["message"].as_str().unwrap().ends_with(r#"former_names = ["payouts"]"#)
             );
         }
+    });
+}
+
+#[test]
+fn records_of_both_names_are_erased_and_found_by_either() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = start(1, &with(&operation("payouts", "/pay", "")), &upstream).await;
+        assert!(Job::new("payouts", "before").run(&cluster).await);
+        apply(&cluster, &with(&operation("transfers", "/pay", DECLARED))).await;
+        assert!(Job::new("payouts", "after").run(&cluster).await);
+
+        let mut step = json!({ "tenant": "a", "reason": "asked" });
+        let mut erased = 0;
+        loop {
+            let done = imports::post(&cluster, "records/erase", &step).await.json();
+            erased += done["erased"].as_u64().unwrap();
+            step["after"] = done["next"].clone();
+            if step["after"].is_null() {
+                break;
+            }
+        }
+        assert_eq!(erased, 2);
+
+        let names = |key| ["payouts", "transfers"].map(|name| (key, name));
+        for (key, name) in ["before", "after"].into_iter().flat_map(names) {
+            let retry = Job::new(name, key).claim(&cluster).await;
+            assert!(retry.status != 201 && !retry.text().contains("paid"), "{retry:?}");
+            let search = format!("/v1/admin/records?operation={name}&key={key}");
+            let found = get(&cluster, &search).await.json();
+            assert_eq!(found["records"].as_array().unwrap().len(), 1, "{search}: {found}");
+        }
+    });
+}
+
+#[test]
+fn backup_keeps_the_link_of_a_line_that_was_removed() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let mut cluster = start(1, &with(&operation("payouts", "/pay", "")), &upstream).await;
+        assert!(Job::new("payouts", "before").run(&cluster).await);
+        apply(&cluster, &with(&operation("transfers", "/transfer", DECLARED))).await;
+        assert!(Job::new("payouts", "declared").run(&cluster).await);
+        apply(&cluster, &with(&operation("transfers", "/transfer", ""))).await;
+
+        cluster.cli("cluster backup backup --config 1.toml").await.unwrap();
+        recreate(&mut cluster).await;
+        cluster.cli("cluster restore backup --config 1.toml --use-backup-policy").await.unwrap();
+        assert_replayed(&cluster, &["before", "declared"], &["payouts", "transfers"]).await;
     });
 }
