@@ -3,6 +3,7 @@
 //! A policy change never renames a record. What it replaces is kept, as a [`FormerNaming`], and is
 //! run on each request until none of its records is left. See `service::naming`.
 
+mod ancestry;
 mod changes;
 mod document;
 mod former;
@@ -15,6 +16,7 @@ mod sets;
 mod tests;
 mod workers;
 
+pub(crate) use ancestry::Ancestry;
 pub(crate) use changes::{Barrier, PolicyChange, identifies_alike};
 pub(crate) use document::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory, RULES_MAX};
 pub(crate) use former::{FormerNamings, FormerPolicy, NO_BOUNDARY, NamingEnd};

@@ -23,7 +23,7 @@ use serde::de::IgnoredAny;
 use toml::de::DeValue;
 
 pub(super) use self::checks::check_lookups;
-pub(crate) use self::identity::{KeyKind, LookupRule, is_shared_by_strangers};
+pub(crate) use self::identity::{KeyKind, LookupRule, tenants_with_strangers};
 pub(crate) use self::predicate::{Condition, Test};
 pub(crate) use self::process::ReconcilerSettings;
 pub(crate) use self::status::StatusMapping;

@@ -3,6 +3,7 @@
 
 mod endings;
 mod outlook;
+mod sender;
 #[cfg(test)]
 mod tests;
 pub(crate) mod upkeep;
@@ -20,6 +21,7 @@ use protocol::{Millis, RecordName, Timestamp};
 
 use self::endings::{EndedBy, Endings};
 pub(crate) use self::outlook::{Decider, Outlook, Times};
+pub(crate) use self::sender::is_sender_unproven;
 use super::backend::Store;
 use crate::config::{Policy, RouteMatch};
 

@@ -436,7 +436,7 @@ fn item<'a>(
     let has_journal = matches!(record, Record::Live(it) if it.journal.is_some());
     let is_collapsed = progress.is_some() || (has_journal && timeline.len() > 1);
     let mut shown_next = next.and_then(|next| NextView::of(next, record));
-    let sender_unproven = sender::is_unproven(&api.policy, settings, &target.scope, record);
+    let sender_unproven = sender::is_unproven(&api.policy, &target.name, record);
     if let Some(next) = shown_next.as_mut().filter(|it| sender_unproven && it.needs_operator()) {
         sender::ADVICE.clone_into(&mut next.advice);
     }

@@ -142,7 +142,8 @@ pub(in crate::api) async fn resolve(
             Review::Pending(response) => return Ok(response),
         }
     }
-    let sender_unproven = completes && sender::find_unproven(&api.backend, &call, &target).await?;
+    let sender_unproven =
+        completes && sender::find_unproven(&api.backend, &call, &target.name).await?;
     let warning = sender_unproven.then(|| sender::WARNING.to_owned());
     let decision = AdminDecision { verdict, corrects, reason: &reason, force, handover };
     let (state, seen) = (decision.word(), Fence::from_number(fence));

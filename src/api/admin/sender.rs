@@ -1,18 +1,16 @@
-//! Finds the records whose sender may not be the caller whose request executed.
+//! Warns operators of the held keys that a stranger may have sent first.
 //!
-//! After a restore, a held key belongs to whoever sends it first. If strangers share their keys,
-//! nothing shows that this caller also sent the lost cluster's request. An import names that
-//! request and its caller, and so is safe. A completion is the operator's declaration that the two
-//! callers are the same.
+//! An import names the lost request and its caller, and so is safe. A completion is the operator's
+//! declaration that this caller and the key's first sender are the same.
 
-use protocol::Scope;
+use protocol::RecordName;
 use protocol::internal::Record;
 
-use super::{Call, Target};
-use crate::config::reconcile::is_shared_by_strangers;
-use crate::config::{OperationSettings, Policy};
+use super::Call;
+use crate::config::Policy;
 use crate::problem::Problem;
 use crate::service::backend::Store;
+use crate::service::quarantine::is_sender_unproven;
 
 /// The advice on such a record, once it waits for an operator.
 pub(super) const ADVICE: &str = "The lost cluster may have executed a request with this key, and \
@@ -25,27 +23,20 @@ pub(super) const WARNING: &str = "a completion gives the response to this key's 
     may be a stranger; use `oncegate records import` instead, or correct the response of a key \
     that is completed already (a forgotten key would execute again)";
 
-pub(super) fn is_unproven(
-    policy: &Policy,
-    operation: &OperationSettings,
-    scope: &Scope,
-    record: &Record,
-) -> bool {
-    is_held(record) && is_shared_by_strangers(policy, operation, scope)
+pub(super) fn is_unproven(policy: &Policy, name: &RecordName, record: &Record) -> bool {
+    matches!(record, Record::Live(generation) if is_sender_unproven(policy, name, generation))
 }
 
 /// Like [`is_unproven`], for a record that has not been read yet.
 pub(super) async fn find_unproven(
     backend: &Store,
     call: &Call<'_>,
-    target: &Target<'_>,
+    name: &RecordName,
 ) -> Result<bool, Problem> {
-    if !is_shared_by_strangers(call.policy, target.matched.settings, &target.scope) {
+    let is_restored = backend.with_quarantine(|_, _| ()).is_some();
+    if !is_restored && !backend.hides_quarantine() {
         return Ok(false);
     }
-    Ok(backend.read(&target.name, call.deadline).await?.record.as_ref().is_some_and(is_held))
-}
-
-fn is_held(record: &Record) -> bool {
-    matches!(record, Record::Live(generation) if generation.is_held())
+    let record = backend.read(name, call.deadline).await?.record;
+    Ok(record.is_some_and(|record| is_unproven(call.policy, name, &record)))
 }

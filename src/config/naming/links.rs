@@ -67,7 +67,9 @@ impl<'a> PolicyChange<'a> {
     /// Whether a worker that named `old` may now get `new`, by the same name.
     pub(super) fn shares_name(&self, old: &OperationSettings, new: &OperationSettings) -> bool {
         let leads_to_both = |name: &String| {
-            self.old.of_record(name).settings.name == old.name
+            let before = self.old.of_record(name);
+            before.settings.name == old.name
+                && self.old.honours(&before)
                 && self.new.of_record(name).settings.name == new.name
         };
         old.name == new.name

@@ -4,14 +4,15 @@
 //! received it with the values that the active policy would send. Such a request has no record, so
 //! a former naming cannot supply the old values.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 
 use protocol::internal::record::Retention;
 use protocol::lease::DRAIN_MARGIN;
 use protocol::{Millis, Timestamp};
 
-use super::PolicyChange;
-use crate::config::reconcile::{KeyKind, LookupRule};
+use super::{Ancestry, PolicyChange};
+use crate::config::reconcile::{KeyKind, LookupRule, tenants_with_strangers};
 use crate::config::{OperationSettings, Policy};
 
 /// What an operation's lookup shows about a lost cluster's request, from best to worst.
@@ -37,8 +38,18 @@ pub(crate) struct Precedent {
     pub(crate) drain: Millis,
     /// The longest retention.
     pub(crate) retention: Retention,
-    /// The operations that it continues, each set with the time until which it applied.
-    pub(crate) former_names: Vec<(Vec<String>, Timestamp)>,
+    pub(crate) ancestry: Ancestry,
+    /// The tenants in which a replaced policy let strangers share its keys, and since when.
+    pub(crate) shared_since: BTreeMap<String, Timestamp>,
+}
+
+impl Precedent {
+    fn note_strangers(&mut self, policy: &Policy, operation: &OperationSettings, since: Timestamp) {
+        for tenant in tenants_with_strangers(policy, operation) {
+            let earliest = self.shared_since.entry(tenant.to_owned()).or_insert(since);
+            *earliest = since.min(*earliest);
+        }
+    }
 }
 
 /// The precedent of each operation, by name. It is empty until the policies have been compared.
@@ -51,11 +62,11 @@ impl Precedents {
         let own = |operation: &OperationSettings| Precedent {
             keeps_journal: operation.resume.is_some() && operation.is_enforced(),
             keeps_key: true,
-
             lookup: LookupReach::Complete,
             drain: drain(operation),
             retention: operation.retention,
-            former_names: Vec::new(),
+            ancestry: Ancestry::new(operation),
+            shared_since: BTreeMap::new(),
         };
         Self(active.with_unlisted().map(|it| (it.name.clone(), own(it))).collect())
     }
@@ -64,19 +75,22 @@ impl Precedents {
         self.0.get(&operation.name)
     }
 
-    /// Accounts for an earlier policy, which was replaced at `until`. Add the oldest first.
-    pub(crate) fn add(&mut self, change: &PolicyChange<'_>, until: Timestamp) {
+    /// Accounts for an earlier policy, which was active `during` some time until `next` replaced
+    /// it. Add the newest first.
+    pub(crate) fn add(
+        &mut self,
+        change: &PolicyChange<'_>,
+        next: &Policy,
+        during: Range<Timestamp>,
+    ) {
         let (renamed, has_same_callers) = (change.renamed(), !change.changes_callers());
         let comparison = Comparison { change, renamed, has_same_callers };
         for new in change.new.with_unlisted() {
             let Some(precedent) = self.0.get_mut(&new.name) else { continue };
-            let sources = change.sources(new);
-            sources.iter().for_each(|old| comparison.narrow(precedent, old, new));
-            let names = match sources.iter().find(|old| has_same_route(old, new)) {
-                Some(same) => vec![same.name.clone()],
-                None => sources.iter().map(|old| old.name.clone()).collect(),
-            };
-            precedent.former_names.push((names, until));
+            for old in precedent.ancestry.add(new, change, next, during.end) {
+                comparison.narrow(precedent, old, new);
+                precedent.note_strangers(change.old, old, during.start);
+            }
         }
     }
 
@@ -87,6 +101,7 @@ impl Precedents {
             let old = change.old.listed().find(|old| has_same_route(old, new));
             let Some((old, precedent)) = old.zip(self.0.get_mut(&new.name)) else { continue };
             precedent.drain = precedent.drain.max(drain(old));
+            precedent.note_strangers(change.old, old, Timestamp::ZERO);
             precedent.keeps_journal &= old.resume.is_some() && old.name == new.name;
             if !old.forwards_key_like(new) || (new.is_key_scoped && old.name != new.name) {
                 precedent.keeps_key = false;
@@ -170,7 +185,7 @@ impl OperationSettings {
     }
 }
 
-fn has_same_route(one: &OperationSettings, other: &OperationSettings) -> bool {
+pub(super) fn has_same_route(one: &OperationSettings, other: &OperationSettings) -> bool {
     let shape =
         |it: &OperationSettings| Vec::from_iter(it.routes().map(|it| (it.shape(), it.has_rest())));
     one.service == other.service && may_overlap(one, other) && shape(one) == shape(other)

@@ -1,7 +1,7 @@
 use std::path::Path;
 
 use cluster::meta::PolicyDocument;
-use protocol::Fence;
+use protocol::{Fence, Timestamp};
 
 use super::*;
 use crate::config::Policy;
@@ -291,7 +291,7 @@ fn barrier_is_deferrable_only_if_a_revocation_renames_nothing_else() {
 fn precedent(before: &str, after: &str) -> Precedent {
     let (old, new) = (&policy(before), &policy(after));
     let mut precedents = Precedents::new(new);
-    precedents.add(&PolicyChange { old, new }, protocol::Timestamp::ZERO);
+    precedents.add(&PolicyChange { old, new }, new, Timestamp::ZERO..Timestamp::ZERO);
     precedents.of(new.listed().next().unwrap()).unwrap().clone()
 }
 

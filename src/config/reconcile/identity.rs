@@ -11,9 +11,9 @@ use protocol::Scope;
 use thiserror::Error;
 
 use super::{Placeholder, Reconcile};
-use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, ROTATING_CREDENTIAL};
+use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::{
-    Field, ForwardTenant, Isolate, OperationSettings, Policy, Rotation, Route, Source,
+    Field, ForwardTenant, Isolate, KeyScope, OperationSettings, Policy, Rotation, Route, Source,
     sub_account_of,
 };
 
@@ -74,9 +74,6 @@ pub(crate) struct LookupRule {
     /// The tenants that the lookup is meant for, or `None` if it selects the tenant.
     tenants: Option<BTreeSet<String>>,
     sub_account_fields: usize,
-    /// The tenants whose common key space is open to callers who must not get each other's
-    /// responses.
-    open_tenants: BTreeSet<String>,
 }
 
 impl KeyKind {
@@ -137,7 +134,6 @@ impl LookupRule {
             ambiguity,
             tenants: tenants.flatten(),
             sub_account_fields: operation.scope_by.len(),
-            open_tenants: open_tenants(policy, operation),
         }
     }
 
@@ -184,12 +180,6 @@ impl LookupRule {
     pub(crate) fn may_find_stranger(&self, earlier: &Self) -> bool {
         !self.is_unique(self.forwarded)
             && (earlier.ambiguity.is_some() || earlier.tenants != self.tenants)
-    }
-
-    /// Whether only a record's fingerprint tells the callers of `scope` apart. Without the record,
-    /// nothing shows which of them sent the request that a lookup finds.
-    pub(crate) fn is_shared_by_strangers(&self, scope: &Scope) -> bool {
-        is_open(scope, &self.open_tenants)
     }
 
     /// Whether the lookup selects the key in some form, rather than only other request values.
@@ -248,44 +238,37 @@ pub(super) fn strangers_share_keys(policy: &Policy, operation: &OperationSetting
     let has_rotating = !operation.callers.ignores_credentials
         && policy.auth_options.rotation().is_some_and(|rotation| rotation != Rotation::Stable);
     let has_guests =
-        operation.isolate != Isolate::Credential && !open_tenants(policy, operation).is_empty();
+        operation.isolate != Isolate::Credential && mixes_guests_with_verified(policy, operation);
     has_rotating || has_guests
 }
 
-/// Like [`LookupRule::is_shared_by_strangers`], for an operation that may have no lookup. It also
-/// counts guests who share their keys only with each other.
-pub(crate) fn is_shared_by_strangers(
-    policy: &Policy,
-    operation: &OperationSettings,
-    scope: &Scope,
-) -> bool {
-    let is_guest = match &scope.credential {
-        Some(credential) => credential == ANONYMOUS_CREDENTIAL,
-        None => operation.callers.anonymous_tenant() == Some(scope.tenant.as_str()),
-    };
-    is_guest || is_open(scope, &open_tenants(policy, operation))
-}
-
-fn is_open(scope: &Scope, open_tenants: &BTreeSet<String>) -> bool {
-    match &scope.credential {
-        Some(credential) => credential == ROTATING_CREDENTIAL,
-        None => open_tenants.contains(&scope.tenant),
-    }
-}
-
-/// The tenant of rotating credentials, and that of anonymous callers if verified ones share it.
-fn open_tenants(policy: &Policy, operation: &OperationSettings) -> BTreeSet<String> {
-    let auth = &policy.auth_options;
+/// Whether guests have the tenant of verified callers.
+fn mixes_guests_with_verified(policy: &Policy, operation: &OperationSettings) -> bool {
     let callers = &operation.callers;
-    let rotating = auth.passthrough.as_ref().filter(|it| it.rotation == Rotation::Rotating);
-    let rotating = rotating.filter(|_| !callers.ignores_credentials).map(|it| &*it.tenant);
-    let has_verified = |name: &&str| {
+    callers.anonymous_tenant().is_some_and(|name| {
         policy.auth != Default::default()
-            || (auth.names_callers() && callers.shares_keys)
-            || policy.tenants.iter().any(|it| it.name == *name && !it.credentials.is_empty())
-    };
-    let anonymous = callers.anonymous_tenant().filter(has_verified);
-    rotating.into_iter().chain(anonymous).map(str::to_owned).collect()
+            || (policy.auth_options.names_callers() && callers.shares_keys)
+            || policy.tenants.iter().any(|it| it.name == name && !it.credentials.is_empty())
+    })
+}
+
+/// The tenants in which guests or rotating credentials use the operation's common key space. Only a
+/// record's fingerprint tells the callers of that space apart.
+pub(crate) fn tenants_with_strangers<'a>(
+    policy: &'a Policy,
+    operation: &'a OperationSettings,
+) -> BTreeSet<&'a str> {
+    let passthrough = policy.auth_options.passthrough.as_ref();
+    let rotating = passthrough.filter(|it| it.rotation == Rotation::Rotating).map(|it| &*it.tenant);
+
+    let mut sharing = vec![operation];
+    if operation.scope == KeyScope::Account {
+        sharing.extend(policy.with_unlisted().filter(|other| other.scope == KeyScope::Account));
+    }
+    sharing.retain(|it| it.isolate != Isolate::Credential && !it.callers.ignores_credentials);
+
+    let tenants = sharing.into_iter().flat_map(|it| [rotating, it.callers.anonymous_tenant()]);
+    tenants.flatten().collect()
 }
 
 /// The names of the operation's only tenant, or `None` if it can have several. A webhook that

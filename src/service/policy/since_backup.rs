@@ -77,20 +77,27 @@ impl EarlierPolicies {
     /// Parses each policy and compares it with `active`.
     pub(crate) fn compare(&self, active: &Policy) -> Precedents {
         let mut precedents = Precedents::new(active);
-        for (at, document) in self.documents.iter().enumerate() {
+        // The policy that replaced the one at hand. `None` stands for the active one.
+        let mut next = None;
+        let mut until = self.until;
+        for document in self.documents.iter().rev() {
             let changed = document.as_ref().filter(|it| !self.unchanged.contains(&it.version));
-            let parsed = changed.map(|it| read(it, active.folder())).transpose();
-            let (Some(document), Ok(parsed)) = (document, parsed) else {
+            let parsed = changed.map(|it| read(it, active.folder()).map(|(policy, _)| policy));
+            let (Some(document), Ok(parsed)) = (document, parsed.transpose()) else {
                 precedents.add_unknown();
                 continue;
             };
-            let change =
-                PolicyChange { old: parsed.as_ref().map_or(active, |it| &it.0), new: active };
-            let next = self.documents[at + 1..].iter().flatten().next();
-            match document.version < self.backup_version {
-                true => precedents.add_initial(&change),
-                false => precedents.add(&change, next.map_or(self.until, |it| it.at)),
+
+            let change = PolicyChange { old: parsed.as_ref().unwrap_or(active), new: active };
+            if document.version < self.backup_version {
+                precedents.add_initial(&change);
+            } else {
+                let is_lost_clusters = is_staged(document) || document.author == AUTHOR;
+                let from = if is_lost_clusters { Timestamp::ZERO } else { document.at };
+                precedents.add(&change, next.as_ref().unwrap_or(active), from..until);
             }
+            next = parsed;
+            until = document.at;
         }
         precedents
     }
@@ -160,7 +167,10 @@ fn escaping(change: &PolicyChange<'_>, scopes: &[EndedScope]) -> BTreeSet<String
         let is_named = |it: &&OperationSettings| scope.operation.as_ref() == Some(&it.name);
         let Some(open) = change.new.with_unlisted().find(is_named) else { continue };
         let tenant = scope.tenant.as_deref().unwrap_or_default();
-        let sources = change.sources(open).into_iter().filter(|it| it.is_enforced());
+        // Workers get real grants in shadow mode too.
+        let has_keys =
+            |old: &&OperationSettings| old.is_enforced() || open.former_names().contains(&old.name);
+        let sources = change.sources(open).into_iter().filter(has_keys);
         let closed = sources.filter(|old| !scopes.iter().any(|it| it.covers(tenant, &old.name)));
         escaping.extend(closed.map(|old| old.name.clone()));
     }

@@ -1,5 +1,7 @@
 //! Checks what a restored cluster does with keys that its backup lacks.
 
+mod renames;
+
 use std::sync::Arc;
 
 use cluster::meta::{EndedScope, QuarantineEnd};

@@ -21,6 +21,7 @@ use crate::config::naming::LookupReach;
 use crate::net::offload;
 use crate::service::audit::{Ending, Entry};
 use crate::service::backend::Store;
+use crate::service::quarantine::is_sender_unproven;
 use crate::telemetry::metrics::reconciler::{LOOKUPS, RESOLUTIONS};
 
 /// The author of the reconciler's entries in a record's history and the audit log.
@@ -158,10 +159,7 @@ impl Worker<'_> {
             (true, _) => None,
         };
         let mut report = self.look_up(values).await;
-        if generation.is_held()
-            && let Some((scope, _)) = name.parts()
-            && self.target.rule.is_shared_by_strangers(&scope)
-        {
+        if is_sender_unproven(self.policy, name, generation) {
             report = report.without_outcome(generation);
         }
         let Report { finding, result, status, answer, error } = report;

@@ -43,7 +43,9 @@ impl PartialEq for Targets {
             let policies = it.policy.iter().flat_map(|policy| policy.former.policies());
             Vec::from_iter(policies.map(|former| former.id))
         };
-        self.all == other.all && former(self) == former(other)
+        // The policy also says which callers share their keys, and that is part of its naming.
+        let naming = |it: &Self| it.policy.as_deref().map(Policy::naming_version);
+        self.all == other.all && former(self) == former(other) && naming(self) == naming(other)
     }
 }
 

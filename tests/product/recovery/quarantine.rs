@@ -1,7 +1,9 @@
 //! After a restore, keys that the backup lacks are listed, reconciled, and freed by scope.
 
+mod authentication;
 mod ending;
 mod in_flight;
+mod renames;
 mod strangers;
 
 use std::net::SocketAddr;
@@ -71,6 +73,20 @@ async fn restored(
     upstream: &Upstream,
     lost: &[&Order],
 ) -> (Cluster, String) {
+    let execute = async |cluster: &Cluster| {
+        for order in lost {
+            assert_eq!(order.post(cluster.gateway(0)).await.status, 201);
+        }
+    };
+    restored_after(policies, upstream, execute).await
+}
+
+/// Like [`restored`], for a cluster that does any `work` after its backup.
+async fn restored_after(
+    policies: [String; 2],
+    upstream: &Upstream,
+    work: impl AsyncFnOnce(&Cluster),
+) -> (Cluster, String) {
     let [old_policy, new_policy] = policies;
     let setup = Setup::single(old_policy, upstream.address);
     let mut cluster = Setup { gateway: ENCRYPTION.to_owned(), ..setup }.prepare();
@@ -78,9 +94,7 @@ async fn restored(
     cluster.start(0, &[]);
     cluster.ready().await;
     cluster.cli("cluster backup backup --config 1.toml").await.unwrap();
-    for order in lost {
-        assert_eq!(order.post(cluster.gateway(0)).await.status, 201);
-    }
+    work(&cluster).await;
     cluster.kill(0);
     std::fs::remove_dir_all(cluster.folder.path().join("data")).unwrap();
     std::fs::write(cluster.folder.path().join("policy.toml"), new_policy).unwrap();

@@ -12,7 +12,12 @@ use crate::support::upstream::Upstream;
 use crate::support::{run, until};
 
 /// `auth` precedes an operation with the extra `settings`, which looks up its scoped key.
-async fn rules(upstream: &Upstream, tenants: &[&str], auth: &str, settings: &str) -> [String; 2] {
+pub(super) async fn rules(
+    upstream: &Upstream,
+    tenants: &[&str],
+    auth: &str,
+    settings: &str,
+) -> [String; 2] {
     let api = lookup_api(upstream.clone()).await;
     let operation = format!(
         "{auth}[[operation]]\nmatch = 'POST /orders'\nname = 'orders'\n{settings}\
@@ -81,7 +86,7 @@ async fn with_held_keys(upstream: &Upstream) -> (Cluster, [Order; 2]) {
     (cluster, [shared, private])
 }
 
-async fn record_of(cluster: &Cluster, key: &str) -> Value {
+pub(super) async fn record_of(cluster: &Cluster, key: &str) -> Value {
     get(cluster, &format!("records?key={key}")).await["records"][0].clone()
 }
 

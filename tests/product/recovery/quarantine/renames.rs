@@ -1,0 +1,108 @@
+//! A quarantine follows the keys of an operation to the names that it gets after the restore.
+
+use super::*;
+use crate::support::console::Admin;
+
+fn operation(name: &str, path: &str, former_names: &str) -> String {
+    format!(
+        "[[operation]]\nname = '{name}'\nmatch = 'POST {path}'\nformer_names = {former_names}\n"
+    )
+}
+
+fn with(operations: &[&str]) -> String {
+    policy(&["a"], &(admin("ops", "operator") + &operations.concat()))
+}
+
+async fn open(cluster: &Cluster, operation: &str) {
+    let body = json!({ "operation": operation, "force": true, "reason": "imported" });
+    let ended = Admin("ops", cluster.api(0)).post("cluster/end-quarantine", &body).await;
+    assert_eq!(ended.status, 200, "{ended:?}");
+}
+
+async fn claim(cluster: &Cluster, operation: &str, key: &str) -> HttpResponse {
+    let claim = json!({ "operation": operation, "key": key, "attempt": "1", "payload": 1 });
+    claims(cluster.api(0), "a", "/v1/claims", &claim).await.unwrap()
+}
+
+#[test]
+fn renamed_operation_is_open_only_if_all_its_former_ones_are() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let payouts = operation("payouts", "/payouts", "[]");
+        let rules = with(&[&payouts, &operation("emails", "/emails", "[]")]);
+        let (cluster, _) = restored([rules.clone(), rules], &upstream, &[]).await;
+        open(&cluster, "emails").await;
+
+        let renamed = with(&[&payouts, &operation("mails", "/emails", "['emails']")]);
+        assert_eq!(cluster.apply(0, &renamed, false).await.status, 200);
+        assert_eq!(claim(&cluster, "mails", "new").await.status, 201);
+
+        let merged = with(&[&operation("jobs", "/emails", "['payouts', 'mails']")]);
+        assert_eq!(cluster.apply(0, &merged, false).await.status, 200);
+        for name in ["payouts", "jobs"] {
+            assert_eq!(claim(&cluster, name, name).await.code(), "outcome-indeterminate");
+        }
+        let closed = get(&cluster, "cluster").await["quarantine"]["operations"].to_string();
+        assert!(closed.contains("jobs"), "{closed}");
+
+        let import = json!({
+            "tenant": "a", "operation": "payouts", "key": "payouts", "any_request": true,
+            "response": { "status": 201, "json": "paid" },
+        });
+        assert_eq!(Admin("ops", cluster.api(0)).post("records/import", &import).await.status, 200);
+        open(&cluster, "payouts").await;
+        assert_eq!(claim(&cluster, "jobs", "payouts").await.json()["state"], "completed");
+        assert_eq!(claim(&cluster, "jobs", "later").await.status, 201);
+    });
+}
+
+#[test]
+fn one_edit_that_joins_a_closed_operation_to_an_open_one_opens_no_lost_key() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let payouts = operation("payouts", "/payouts", "[]") + "mode = 'shadow'\n";
+        let rules = with(&[&payouts, &operation("emails", "/emails", "[]")]);
+        let (cluster, _) = restored([rules.clone(), rules], &upstream, &[]).await;
+        open(&cluster, "emails").await;
+
+        // Its name could not be opened a second time, so the operation cannot be closed again.
+        let joined = with(&[&operation("emails", "/emails", "['payouts']")]);
+        let refused = cluster.apply(0, &joined, false).await;
+        assert!(refused.text().contains("restored backup"), "{refused:?}");
+
+        let renamed = with(&[&operation("jobs", "/emails", "['payouts', 'emails']")]);
+        assert_eq!(cluster.apply(0, &renamed, false).await.status, 200);
+        assert_eq!(claim(&cluster, "payouts", "lost").await.code(), "outcome-indeterminate");
+    });
+}
+
+#[test]
+fn import_and_lookup_decide_the_keys_that_were_held_under_a_former_name() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let working = rules(lookup_api(upstream.clone()).await, "", "{key}", "");
+        let failing =
+            working.replace("release_after", "headers.X-Token = '{secret:lost}'\nrelease_after");
+        let paid = Order::new("paid");
+        let mail = Order::new("mail").path("/plain");
+        let (cluster, _) = restored([failing.clone(), failing], &upstream, &[&paid, &mail]).await;
+        for order in [&paid, &mail] {
+            assert_eq!(order.deliver(cluster.gateway(0)).await.status, 409);
+        }
+
+        let renamed = working
+            .replace("name = 'orders'", "name = 'purchases'\nformer_names = ['orders']")
+            .replace("name = 'plain'", "name = 'simple'\nformer_names = ['plain']");
+        assert_eq!(cluster.apply(0, &renamed, false).await.status, 200);
+        assert!(settled(&cluster, &paid).await.is_replay());
+
+        let import = json!({
+            "tenant": "a", "operation": "plain", "key": "mail", "any_request": true,
+            "response": { "status": 201, "json": "sent" },
+        });
+        let imported = Admin("ops", cluster.api(0)).post("records/import", &import).await;
+        assert_eq!(imported.status, 200, "{imported:?}");
+        assert_eq!(settled(&cluster, &mail).await.json(), "sent");
+        assert_eq!(upstream.ledger().len(), 2);
+    });
+}
