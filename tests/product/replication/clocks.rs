@@ -307,8 +307,11 @@ fn restore_under_a_later_clock_keeps_an_import_unless_its_stated_end_has_passed(
         for key in &undated {
             import(key, None).await;
         }
-        let in_an_hour = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + 3600;
-        import("dated", Some(&json!(in_an_hour))).await;
+        let from_now =
+            |seconds| json!(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + seconds);
+        import("dated", Some(&from_now(3600))).await;
+        // Earlier releases gave an undated import such an end.
+        import("just-short", Some(&from_now(24 * 3600))).await;
 
         nodes.expect_true_backup().await;
         nodes.kill().await;
@@ -320,6 +323,7 @@ fn restore_under_a_later_clock_keeps_an_import_unless_its_stated_end_has_passed(
         for key in &undated {
             assert_eq!(Order::new(key).deliver(gateway).await.json(), "imported");
         }
+        assert!(Order::new("just-short").deliver(gateway).await.is_replay());
         assert!(!Order::new("dated").deliver(gateway).await.is_replay());
     });
 }

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use protocol::RecordName;
+use protocol::internal::Record;
+use protocol::internal::record::{Generation, OnUnknown, State};
+use protocol::{Millis, RecordName};
 
 use crate::backup::directory::Chunks;
 use crate::backup::manifest::ShardEntry;
@@ -22,6 +24,9 @@ const BATCH_WEIGHT: usize = 256 << 10;
 
 /// A record weighs its bytes, but at least this much, because shards also limit their commands.
 const RECORD_WEIGHT_MIN: usize = 512;
+
+/// Exceeds the time from an import's call to its log entry.
+const IMPORT_DELAY_MAX: Millis = Millis::from_secs(7);
 
 /// Records of one shard, in their stored form.
 pub(super) struct Batch {
@@ -75,7 +80,12 @@ impl<'a> Batches<'a> {
         let mut batches = BTreeMap::new();
 
         for (name, mut stored) in entries {
-            let record = chunks.record(&stored)?;
+            let mut record = chunks.record(&stored)?;
+            if let Some(lengthened) = with_whole_retention(&record) {
+                stored = lengthened.encode(Encoding::Envelope).into();
+                record = lengthened;
+            }
+
             // The new shard does not know the clock steps of the old one.
             if let Some(corrected) = file.extension.clock.correct(&record, file.state.time) {
                 stored = corrected.encode(Encoding::Envelope).into();
@@ -102,4 +112,28 @@ impl Batch {
         let chunk = Chunk { entries: Vec::new(), next: None };
         Self { shard, chunk, weight: 0, version: BASELINE }
     }
+}
+
+/// Lengthens an import that ends just short of a whole retention.
+///
+/// A restore restarts a retention, but lets a stated date pass. Releases before 0.11.0 counted an
+/// import's retention from its call, so its end looks like such a date.
+fn with_whole_retention(record: &Record) -> Option<Record> {
+    let import = record.generation().filter(|generation| generation.attempts == 0)?;
+    let State::Done { completed_at, retain_until: Some(end), .. } = import.state else {
+        return None;
+    };
+    let whole = import.terms.retention.until(completed_at)?;
+    let is_just_short = end < whole && whole.since(end) <= IMPORT_DELAY_MAX;
+    // A pending approval is stored as an import, and must not outlive its end.
+    let protects_key = import.terms.on_unknown != OnUnknown::Forget;
+    if !is_just_short || !protects_key {
+        return None;
+    }
+
+    let mut lengthened = Generation::clone(import);
+    if let State::Done { retain_until, .. } = &mut lengthened.state {
+        *retain_until = Some(whole);
+    }
+    Some(lengthened.into())
 }
