@@ -92,6 +92,10 @@ impl TimeReport {
         self.began
     }
 
+    pub(super) fn set_back(&self) -> Millis {
+        self.set_back
+    }
+
     /// The latest time that a recent era has reached.
     fn furthest(&self) -> Timestamp {
         let is_recent = self.time.since(self.began) < RETURN_WITHIN;

@@ -144,12 +144,8 @@ impl Worker<'_> {
             _ => Values::of(self.target, name, generation),
         };
         let values = values.and_then(|values| values.require_all(self.target));
-        // The API has also aged while cluster time stood still. If that step has been accepted
-        // since the read, it still counts as lag here.
-        let lag = self.backend.cluster_time().latest().since(read.time);
-        let is_remembered = generation.age(read.time, lag) <= self.target.settings.max_age;
         let release = match (progress.spans_restore(read.epoch), &values) {
-            _ if !is_remembered => None,
+            _ if !self.is_remembered(generation, read.time) => None,
             // The API may know a request only by its last step.
             _ if generation.may_have_steps() => None,
             (false, _) => self.target.settings.release,
@@ -184,6 +180,20 @@ impl Worker<'_> {
             tracing::debug!(%error, "cannot add a lookup to its record");
         }
         Ok(Some(Conclusion { result: result.name(), error }))
+    }
+
+    /// Whether the API must still remember a request that was read at shard time `at`.
+    fn is_remembered(&self, generation: &Generation, at: Timestamp) -> bool {
+        // The API has also aged while cluster time stood still. If that step has been accepted
+        // since the read, it still counts as lag here.
+        let clock = self.backend.cluster_time();
+        let age = generation.age(at, clock.latest().since(at));
+
+        // A step back hides up to its own length of an earlier request's age.
+        let began = generation.first_granted_at;
+        let predates_step = began <= clock.set_at || began > generation.granted_at;
+        let age = if predates_step { age.plus(clock.set_back()) } else { age };
+        age <= self.target.settings.max_age
     }
 
     /// Whether the request is still looked up at shard time `at`.

@@ -27,6 +27,7 @@ pub struct ClusterTime {
     /// How far that median may be ahead of it. This exceeds the step while nodes are missing and
     /// the others disagree.
     lag_max: Millis,
+    set_back: Millis,
 }
 
 impl ClusterTime {
@@ -41,6 +42,12 @@ impl ClusterTime {
     /// running.
     pub fn latest(&self) -> Timestamp {
         shifted(self.time, self.step_ms.unwrap_or(0).max(0)).max(self.time.plus(self.lag_max))
+    }
+
+    /// How far it went back at [`Self::set_at`].
+    #[doc(hidden)]
+    pub fn set_back(&self) -> Millis {
+        self.set_back
     }
 }
 
@@ -89,6 +96,7 @@ impl ClockGuard {
             step_ms: wall.and_then(|wall| step_ms(own.time(), wall)),
             needs_acceptance: wall.is_some_and(|wall| !own.may_follow(wall)),
             lag_max: self.lag_max(&state, now),
+            set_back: own.set_back(),
         }
     }
 

@@ -6,6 +6,14 @@ use crate::support::console::Admin;
 
 const DAY: i64 = 86_400;
 
+fn lookup_of_a_week(api: impl std::fmt::Display) -> String {
+    format!(
+        "[operation.reconcile]\nurl = 'http://{api}/{{key}}'\n\
+         found.'/state' = 'paid'\nnot_found.'/state' = 'none'\nresponse.status = 201\n\
+         release_after = '1s'\nconfirmations = 2\nmax_age = '7d'\n"
+    )
+}
+
 impl Skewed {
     /// Applies the initial policy with an operation for `/orders`.
     async fn configure(&self, settings: &str) {
@@ -48,12 +56,7 @@ fn miss_releases_only_keys_from_after_an_outage_that_outlasts_max_age() {
         nodes.set_clocks(0..1, 8 * DAY);
         nodes.expect_step(8 * DAY).await;
         let forgetful = lookup_api(Upstream::start().await).await;
-        let lookup = format!(
-            "{drain}[operation.reconcile]\nurl = 'http://{forgetful}/{{key}}'\n\
-             found.'/state' = 'paid'\nnot_found.'/state' = 'none'\nresponse.status = 201\n\
-             release_after = '1s'\nconfirmations = 2\nmax_age = '7d'\n"
-        );
-        nodes.configure(&lookup).await;
+        nodes.configure(&(drain.to_owned() + &lookup_of_a_week(forgetful))).await;
         until("a new key is released", || async { nodes.lose("during", 0).await == 2 }).await;
         until("the old key's miss is unproven", || async {
             nodes.get("/v1/admin/records?key=before").await.text().contains("unproven")
@@ -70,6 +73,30 @@ fn miss_releases_only_keys_from_after_an_outage_that_outlasts_max_age() {
         .await;
         assert_eq!(nodes.lose("accepted", 0).await, 2);
         assert_eq!(nodes.lose("before", 0).await, 1);
+    });
+}
+
+#[test]
+#[ignore = "needs libfaketime"]
+fn miss_releases_no_key_whose_age_a_step_back_has_hidden() {
+    run(async {
+        let nodes = Skewed::start(1, 8 * DAY).await;
+        let drain = "max_execution = '2s'\nanswer_within = '2s'\n";
+        nodes.configure(drain).await;
+        assert_eq!(nodes.lose("before", 0).await, 1);
+
+        nodes.set_clocks(0..1, 0);
+        nodes.expect_step(-8 * DAY).await;
+        nodes.expect_step(0).await;
+        let forgetful = lookup_api(Upstream::start().await).await;
+        nodes.configure(&(drain.to_owned() + &lookup_of_a_week(forgetful))).await;
+
+        until("a new key is released", || async { nodes.lose("after", 0).await == 2 }).await;
+        until("the old key's miss is unproven", || async {
+            assert_eq!(nodes.lose("before", 0).await, 1);
+            nodes.get("/v1/admin/records?key=before").await.text().contains("unproven")
+        })
+        .await;
     });
 }
 
