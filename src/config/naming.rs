@@ -12,6 +12,7 @@ mod links;
 mod paths;
 mod precedents;
 mod sets;
+mod tenant_moves;
 #[cfg(test)]
 mod tests;
 mod workers;
@@ -24,3 +25,4 @@ pub(crate) use links::LinkedName;
 pub(crate) use paths::FoundSpellings;
 pub(crate) use precedents::{LookupReach, Precedent, Precedents};
 pub(crate) use sets::SetNames;
+pub(crate) use tenant_moves::{MoveTo, TenantSource};

@@ -17,7 +17,7 @@ use crate::config::{OperationSettings, Route, RouteMatch};
 use crate::net::body::buffer;
 use crate::net::listener::{Client, validate};
 use crate::problem::Problem;
-use crate::service::journal;
+use crate::service::{journal, quarantine};
 
 /// Unprotected requests do not wait longer than this for an issuer's keys.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(250);
@@ -42,7 +42,28 @@ impl Gateway {
             // another record than its retry gets.
             self.shared.tenants.forget_approval(head);
         }
-        self.shared.tenants.identify(head, callers, backend.wall(), backend.credential_key()).await
+
+        let tenants = &self.shared.tenants;
+        let identity =
+            tenants.identify(head, callers, backend.wall(), backend.credential_key()).await?;
+        if self.leaves_quarantine(head, matched, &identity) {
+            tenants.refuse_revoked_key(head, callers, &self.shared.policy)?;
+        }
+        Ok(identity)
+    }
+
+    /// Whether the request has a revoked API key of a tenant in quarantine, and now counts as one
+    /// of an open tenant. If the backup lacks it, it would execute again.
+    fn leaves_quarantine(&self, head: &Parts, matched: &RouteMatch<'_>, caller: &Identity) -> bool {
+        let policy = &self.shared.policy;
+        let is_closed =
+            |tenant: &str| quarantine::is_closed(&self.shared.backend, policy, matched, tenant);
+        if policy.former.is_empty() || !is_closed("") || is_closed(&caller.tenant) {
+            return false;
+        }
+
+        let digest = self.shared.tenants.api_key_digest(&head.headers);
+        digest.and_then(|digest| policy.former.revoked_from(&digest)).is_some_and(is_closed)
     }
 
     /// The upstream of a protected request with these upstream headers. It counts failures by

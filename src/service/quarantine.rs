@@ -2,6 +2,7 @@
 //! shard, `outlook` says who decides each operation's keys, and `upkeep` ends the quarantine.
 
 mod endings;
+mod escapes;
 mod outlook;
 mod sender;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use protocol::lease::DRAIN_MARGIN;
 use protocol::{Millis, RecordName, Timestamp};
 
 use self::endings::{EndedBy, Endings};
+pub(crate) use self::escapes::Escapes;
 pub(crate) use self::outlook::{Decider, Outlook, Times};
 pub(crate) use self::sender::is_sender_unproven;
 use super::backend::Store;
@@ -74,6 +76,19 @@ pub(super) fn rule_under(
             (Some(_), _) => QuarantineRule::Exempt { epoch },
         }
     })
+}
+
+/// Whether `route` is in quarantine for `tenant`, or for any tenant if that is empty.
+pub(crate) fn is_closed(
+    store: &Store,
+    policy: &Policy,
+    route: &RouteMatch<'_>,
+    tenant: &str,
+) -> bool {
+    let ended = store.with_quarantine(|quarantine, scopes| {
+        Endings { quarantine, scopes, policy }.of(tenant, route.settings, &route.name)
+    });
+    ended == Some(None)
 }
 
 /// The rule for a custom backend that wraps the cluster, and so knows no policy. `None` unless the

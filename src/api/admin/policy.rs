@@ -245,6 +245,7 @@ pub(super) fn apply_problem(error: ApplyError) -> Problem {
         | ApplyError::TooManyNamings(_)
         | ApplyError::UnreadableNamings(_)
         | ApplyError::RestoredKeys(_)
+        | ApplyError::RestoredCallers(_)
         | ApplyError::OldNames(_) => {
             Problem::new(Code::StateConflict, detail).with_executed(Executed::No)
         }

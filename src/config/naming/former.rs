@@ -122,8 +122,17 @@ impl FormerNamings {
 
     /// Whether the latest change of the API key with this digest was its revocation.
     pub(crate) fn has_revoked(&self, digest: &[u8; 32]) -> bool {
-        let latest = self.keys_by_digest.get(digest).and_then(|changes| changes.first());
-        latest.is_some_and(|index| self.keys[*index].1.is_revoked)
+        self.revocation(digest).is_some()
+    }
+
+    /// The tenant that had the API key with this digest, if its latest change was its revocation.
+    pub(crate) fn revoked_from(&self, digest: &[u8; 32]) -> Option<&str> {
+        self.revocation(digest)?.tenant.as_deref()
+    }
+
+    fn revocation(&self, digest: &[u8; 32]) -> Option<&ApiKeyChange> {
+        let (_, latest) = &self.keys[*self.keys_by_digest.get(digest)?.first()?];
+        latest.is_revoked.then_some(latest)
     }
 
     /// The credentials of `tenant` with an API key that has moved to another tenant since `fence`.

@@ -22,7 +22,7 @@ use super::document::{is_staged, pin_meaning, place};
 use super::plan::Plan;
 use super::progress::NamingProgress;
 use super::upgrade::{has_feature, keep_compatible, refuse_live_keys};
-use super::{drain, sets};
+use super::{drain, sets, since_backup};
 use crate::config::naming::RULES_MAX;
 use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Severity};
 use crate::net::offload;
@@ -121,6 +121,13 @@ pub(crate) enum ApplyError {
          the restore, or pass --abandon-old-names, which also gives up renamed live keys"
     )]
     RestoredKeys(String),
+    /// Callers would leave the quarantine with their tenant.
+    #[error(
+        "this change may move callers of {0} to a tenant whose quarantine has ended, so a request \
+         that the restored backup lacks could execute again; end their quarantine first, or pass \
+         --abandon-old-names, which also gives up renamed live keys"
+    )]
+    RestoredCallers(String),
     /// Live keys would be renamed, and some members cannot look up former names.
     #[error(
         "keys of {0} are live, and keeping their names requires cluster feature version \
@@ -255,8 +262,8 @@ pub(crate) async fn apply(
     let restored = is_restore.then(|| update.backup_namings.sets.clone());
     let work = move || Plan::new(update, policy, warnings, &active, &document);
     let mut plan = offload::run_unqueued(size, work).await?;
-    if !abandons && !metadata.policy.as_ref().is_some_and(is_staged) {
-        super::since_backup::refuse_loss(backend, &plan)?;
+    if let Some(active) = metadata.policy.as_ref().filter(|it| !abandons && !is_staged(it)) {
+        plan = Box::pin(since_backup::refuse_loss(backend, active, plan)).await?;
     }
     if let Some(next) = &mut plan.next {
         keep_compatible(backend, next, &plan.policy, &mut plan.report.warnings).await?;

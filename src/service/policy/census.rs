@@ -40,7 +40,7 @@ pub(super) struct Census<'a> {
     tenants: HashMap<Option<String>, BTreeMap<Fence, RecordCount>>,
     /// The latest boundary of those tenants.
     latest: HashMap<Option<String>, Fence>,
-    /// Whether revoked API keys are kept without records. After a restore, they may own journals
+    /// Whether revoked API keys are kept without records. After a restore, they may own requests
     /// whose records were lost, and the gateway must not take their holders for new callers.
     keeps_revoked_keys: bool,
     /// The records of any naming.
@@ -63,8 +63,9 @@ impl<'a> Census<'a> {
         mut visit: impl FnMut(&CensusGroup),
     ) -> Result<Self, SubmitError> {
         let (mut census, store) = (Self::new(policy, history), client.clone().into());
+        let is_quarantined = client.with_quarantine(|it, _| it.ended.is_none()) == Some(true);
         census.keeps_revoked_keys = policy.auth_options.delegates()
-            && policy.listed().any(|it| journal::may_be_lost(&store, it));
+            && (is_quarantined || policy.listed().any(|it| journal::may_be_lost(&store, it)));
         let mut request = CensusRequest::default();
         let boundaries: BTreeSet<_> = history.namings.iter().map(boundary).collect();
         (request.naming, request.boundaries) = (naming, boundaries.into_iter().collect());

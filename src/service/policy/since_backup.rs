@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::SubmitError;
-use cluster::meta::{EndedScope, PolicyDocument, Quarantine};
+use cluster::meta::{PolicyDocument, Quarantine};
 use futures_util::future::try_join_all;
 use protocol::Timestamp;
 use tokio::time::timeout;
@@ -19,6 +19,7 @@ use crate::config::naming::{PolicyChange, Precedents};
 use crate::config::{OperationSettings, Policy};
 use crate::net::offload;
 use crate::service::backend::Store;
+use crate::service::quarantine::Escapes;
 
 /// How long loading a policy may wait for earlier ones.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -74,6 +75,27 @@ impl EarlierPolicies {
         }
     }
 
+    /// The policies before one that is about to replace `active`.
+    fn followed_by(&self, active: PolicyDocument) -> Self {
+        Self {
+            documents: self.documents.iter().cloned().chain([Some(active)]).collect(),
+            backup_version: self.backup_version,
+            until: Timestamp::MAX,
+            unchanged: BTreeSet::new(),
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.documents.iter().flatten().map(|document| document.text.len()).sum()
+    }
+
+    /// The backup's policy and the later ones, without those that equal the active policy.
+    fn since_backup(&self) -> impl Iterator<Item = &PolicyDocument> {
+        self.documents.iter().flatten().filter(|document| {
+            document.version >= self.backup_version && !self.unchanged.contains(&document.version)
+        })
+    }
+
     /// Parses each policy and compares it with `active`.
     pub(crate) fn compare(&self, active: &Policy) -> Precedents {
         let mut precedents = Precedents::new(active);
@@ -119,7 +141,7 @@ pub(super) async fn with_precedents(
     match EarlierPolicies::read(store, document).await {
         Ok(None) => (policy, false),
         Ok(Some(earlier)) => {
-            let bytes = earlier.documents.iter().flatten().map(|it| it.text.len()).sum();
+            let bytes = earlier.bytes();
             let compare = move || {
                 policy.precedents = earlier.compare(&policy);
                 (policy, false)
@@ -135,44 +157,81 @@ pub(super) async fn with_precedents(
 
 /// Refuses a change after which retries that the backup lacks would not be recognized. Those have
 /// no record, so a former naming cannot find them. Revoking an API key is never refused.
-pub(super) fn refuse_loss(store: &Store, plan: &Plan) -> Result<(), ApplyError> {
-    let Some(old) = &plan.replaced else { return Ok(()) };
-    let state = store.with_quarantine(|it, scopes| (it.clone(), scopes.to_vec()));
-    let Some((quarantine, scopes)) = state else { return Ok(()) };
-    let (change, now) = (PolicyChange { old, new: &plan.policy }, store.cluster_time().earliest());
-    let is_quarantined =
-        |name: &str| quarantine.ended.is_none() && !scopes.iter().any(|it| it.covers("", name));
+pub(super) async fn refuse_loss(
+    store: &Store,
+    active: &PolicyDocument,
+    mut plan: Plan,
+) -> Result<Plan, ApplyError> {
+    let escapes = store.with_quarantine(|quarantine, scopes| Escapes {
+        quarantine: quarantine.clone(),
+        scopes: scopes.to_vec(),
+    });
+    let Some(escapes) = escapes.filter(|_| plan.replaced.is_some()) else { return Ok(plan) };
+
+    // What is open, and whose an API key was, depends on the policies since the backup.
+    let mut earlier = None;
+    if escapes.is_partly_open() {
+        earlier = EarlierPolicies::read(store, active).await?;
+    }
+
+    let bytes = active.text.len() + earlier.as_ref().map_or(0, EarlierPolicies::bytes);
+    let now = store.cluster_time().earliest();
+    let active = active.clone();
+    let check = move || -> Result<Plan, ApplyError> {
+        if let (Some(earlier), Some(old)) = (&earlier, &mut plan.replaced) {
+            old.precedents = earlier.compare(old);
+            plan.policy.precedents = earlier.followed_by(active).compare(&plan.policy);
+        }
+        if let Some(old) = &plan.replaced {
+            let change = PolicyChange { old, new: &plan.policy };
+            refuse_lost_keys(&change, &escapes, now)?;
+            refuse_moved_callers(&change, &escapes, earlier.as_ref())?;
+        }
+        Ok(plan)
+    };
+    offload::run_unqueued(bytes, check).await
+}
+
+fn refuse_lost_keys(
+    change: &PolicyChange<'_>,
+    escapes: &Escapes,
+    now: Timestamp,
+) -> Result<(), ApplyError> {
+    let old = change.old;
     let needs_name = |it: &&OperationSettings| {
-        (it.resume.is_some() || (it.is_key_scoped && is_quarantined(&it.name)))
+        (it.resume.is_some() || (it.is_key_scoped && escapes.is_closed(old, "", it)))
             && it.is_enforced()
-            && now < it.retention.until(quarantine.since).unwrap_or(Timestamp::MAX)
+            && now < it.retention.until(escapes.quarantine.since).unwrap_or(Timestamp::MAX)
     };
     let (exposed, mut lost) = (Vec::from_iter(old.listed().filter(needs_name)), BTreeSet::new());
     if !exposed.is_empty() {
         let (renames_all, renamed) = (change.reassigns_api_key(), change.renamed());
-        let stopped = &old.resuming() - &plan.policy.resuming();
+        let stopped = &old.resuming() - &change.new.resuming();
         let names = exposed.iter().map(|it| it.name.clone());
         lost.extend(names.filter(|it| renames_all || renamed.contains(it) || stopped.contains(it)));
     }
-    if quarantine.ended.is_none() {
-        lost.extend(escaping(&change, &scopes));
+    if escapes.is_partly_open() {
+        lost.extend(escapes.operations(change));
     }
     if lost.is_empty() { Ok(()) } else { Err(ApplyError::RestoredKeys(listed(&lost))) }
 }
 
-/// The quarantined operations whose requests would go to one for which the quarantine has ended.
-fn escaping(change: &PolicyChange<'_>, scopes: &[EndedScope]) -> BTreeSet<String> {
-    let mut escaping = BTreeSet::new();
-    for scope in scopes {
-        let is_named = |it: &&OperationSettings| scope.operation.as_ref() == Some(&it.name);
-        let Some(open) = change.new.with_unlisted().find(is_named) else { continue };
-        let tenant = scope.tenant.as_deref().unwrap_or_default();
-        // Workers get real grants in shadow mode too.
-        let has_keys =
-            |old: &&OperationSettings| old.is_enforced() || open.former_names().contains(&old.name);
-        let sources = change.sources(open).into_iter().filter(has_keys);
-        let closed = sources.filter(|old| !scopes.iter().any(|it| it.covers(tenant, &old.name)));
-        escaping.extend(closed.map(|old| old.name.clone()));
+fn refuse_moved_callers(
+    change: &PolicyChange<'_>,
+    escapes: &Escapes,
+    earlier: Option<&EarlierPolicies>,
+) -> Result<(), ApplyError> {
+    if !escapes.separates_tenants() {
+        return Ok(());
     }
-    escaping
+    let new = change.new;
+    let mut tenants = escapes.tenants(new, &change.tenant_moves());
+
+    // One change can remove a caller, and a later one bring it back in another tenant.
+    for document in earlier.into_iter().flat_map(EarlierPolicies::since_backup) {
+        let Ok((old, _)) = read(document, new.folder()) else { continue };
+        let moves = PolicyChange { old: &old, new }.tenant_moves_since(change.old);
+        tenants.extend(escapes.tenants(new, &moves));
+    }
+    if tenants.is_empty() { Ok(()) } else { Err(ApplyError::RestoredCallers(listed(&tenants))) }
 }

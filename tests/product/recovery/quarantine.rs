@@ -5,6 +5,7 @@ mod ending;
 mod in_flight;
 mod renames;
 mod strangers;
+mod tenants;
 
 use std::net::SocketAddr;
 

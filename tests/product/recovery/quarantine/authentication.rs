@@ -14,7 +14,7 @@ async fn raw_rules(upstream: &Upstream, auth: &str) -> String {
 }
 
 /// Retries a guest's request until it gets a response that does not ask for that.
-async fn as_guest(cluster: &Cluster, key: &str, body: &'static str) -> HttpResponse {
+pub(super) async fn as_guest(cluster: &Cluster, key: &str, body: &'static str) -> HttpResponse {
     let headers = [("idempotency-key", key)];
     let post = async || send(cluster.gateway(0), Method::POST, "/orders", &headers, body).await;
     until(key, async || {
@@ -171,5 +171,47 @@ fn rotated_api_key_finds_restored_and_held_keys_beside_rotating_callers() {
         assert_eq!(settled(&cluster, &held).await.code(), "outcome-indeterminate");
         assert_eq!(settled(&cluster, &stored.tenant("bob")).await.code(), "key-reused");
         assert_eq!(upstream.ledger().len(), 1);
+    });
+}
+
+/// Restores a cluster whose operation has guests, these `settings`, and finds every key.
+async fn restored_with_guests(upstream: &Upstream, settings: &str) -> Cluster {
+    let rules = rules(upstream, &["a"], "", &format!("tenant = 'guests'\n{settings}")).await;
+    let finds_all = rules.map(|text| {
+        text.replace("found.'/state' = 'none'", "found.'/state' = 'gone'")
+            .replace("found.'/state' = 'paid'", "found.'/state' = 'none'")
+    });
+    restored(finds_all, upstream, &[]).await.0
+}
+
+#[test]
+fn lookup_completes_no_key_of_a_guest_of_middleware() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = restored_with_guests(&upstream, "").await;
+
+        let request = json!({
+            "attempt": "1", "method": "POST", "target": "/orders",
+            "headers": [["Idempotency-Key", "paid"]], "body_base64": "",
+        });
+        until("the key is held", async || {
+            let response = claims(cluster.api(0), "a", "/v1/claims/http", &request).await.unwrap();
+            assert_ne!(response.status, 400, "{response:?}");
+            !record_of(&cluster, "paid").await.is_null()
+        })
+        .await;
+        assert_found_and_held(&cluster).await;
+    });
+}
+
+#[test]
+fn lookup_completes_no_key_of_a_guest_in_the_scope_of_an_account() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = restored_with_guests(&upstream, "scope = 'account'\n").await;
+
+        let bob = as_guest(&cluster, "paid", "Bob").await;
+        assert_eq!(bob.code(), "outcome-indeterminate", "{bob:?}");
+        assert_found_and_held(&cluster).await;
     });
 }

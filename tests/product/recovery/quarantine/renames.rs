@@ -106,3 +106,30 @@ fn import_and_lookup_decide_the_keys_that_were_held_under_a_former_name() {
         assert_eq!(upstream.ledger().len(), 2);
     });
 }
+
+#[test]
+fn former_name_of_an_open_operation_can_be_removed_beside_open_unlisted_routes() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let api = lookup_api(upstream.clone()).await;
+        let rules = rules(api, "", "{key}", "");
+        let (cluster, _) = restored([rules.clone(), rules.clone()], &upstream, &[]).await;
+
+        // This opens `plain` and the unlisted routes, and leaves `orders` to its reconciler.
+        let end = format!("cluster end-quarantine --reason done --api {}", cluster.api(0));
+        until("the drain period is over", async || cluster.cli(&end).await.is_ok()).await;
+
+        let mut rules = rules;
+        for (name, is_closed) in [("plain", false), ("orders", true)] {
+            let renamed = format!("name = 'new-{name}'");
+            rules = rules.replace(&format!("name = '{name}'"), &renamed);
+            let declared =
+                rules.replace(&renamed, &format!("{renamed}\nformer_names = ['{name}']"));
+            assert_eq!(cluster.apply(0, &declared, false).await.status, 200);
+
+            let removed = cluster.apply(0, &rules, false).await;
+            assert_eq!(removed.status == 200, !is_closed, "{removed:?}");
+            assert_eq!(removed.text().contains("restored backup"), is_closed, "{removed:?}");
+        }
+    });
+}

@@ -1,0 +1,146 @@
+//! No policy change gives the callers of a closed tenant to one whose quarantine has ended.
+
+use super::authentication::as_guest;
+use super::*;
+use crate::configuration::namings::apply;
+use crate::support::console::Admin;
+use crate::support::policy::{api_key, digest};
+
+/// A policy in which each of the `tenants` has the API keys of the holders that are named with it.
+fn with_keys(tenants: &[(&str, &[&str])], rest: &str) -> String {
+    let tables = tenants.iter().map(|(tenant, holders)| {
+        let digests = Vec::from_iter(holders.iter().map(|holder| digest(&api_key(holder))));
+        format!(
+            "[[tenant]]\nname = '{tenant}'\n\
+             credentials = [{{ name = 'web', api_key_sha256 = {digests:?}, use = ['gateway'] }}]\n"
+        )
+    });
+    Vec::from_iter(tables).concat() + &admin("ops", "operator") + rest
+}
+
+fn passthrough(tenant: &str) -> String {
+    format!("[auth.passthrough]\ntenant = '{tenant}'\ncredentials = 'stable'\n")
+}
+
+fn guests(tenant: &str) -> String {
+    format!("[[operation]]\nname = 'orders'\nmatch = 'POST /orders'\ntenant = '{tenant}'\n")
+}
+
+async fn open(cluster: &Cluster, tenant: &str) {
+    let body = json!({ "tenant": tenant, "force": true, "reason": "imported" });
+    let ended = Admin("ops", cluster.api(0)).post("cluster/end-quarantine", &body).await;
+    assert_eq!(ended.status, 200, "{ended:?}");
+}
+
+/// Asserts that `policy` is refused, and that the `retry` of the only lost request does not run.
+async fn assert_refused(
+    cluster: &Cluster,
+    upstream: &Upstream,
+    policy: &str,
+    retry: impl AsyncFnOnce() -> HttpResponse,
+) {
+    let applied = cluster.apply(0, policy, false).await;
+    let response = retry().await;
+    assert_eq!(upstream.ledger().len(), 1, "{policy}\n{response:?}");
+    assert!(applied.text().contains("restored backup"), "{policy}\n{applied:?}");
+}
+
+#[test]
+fn api_key_leaves_a_closed_tenant_only_for_a_closed_one() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let rules = with_keys(&[("a", &["a", "spare"]), ("b", &["b", "other"])], "");
+        let paid = Order::new("paid");
+        let (cluster, _) = restored([rules.clone(), rules], &upstream, &[&paid]).await;
+        let retry = async || settled(&cluster, &paid).await;
+        open(&cluster, "b").await;
+
+        let moved = with_keys(&[("a", &["spare"]), ("b", &["b", "other", "a"])], "");
+        assert_refused(&cluster, &upstream, &moved, retry).await;
+
+        // The open tenant may gain a new key, and lose one to a closed tenant.
+        let allowed =
+            with_keys(&[("a", &["a", "other"]), ("b", &["b", "new"]), ("c", &["spare"])], "");
+        apply(&cluster, &allowed).await;
+
+        open(&cluster, "a").await;
+        apply(&cluster, &with_keys(&[("b", &["b", "a"])], "")).await;
+    });
+}
+
+#[test]
+fn revoked_api_key_of_a_closed_tenant_does_not_return_in_an_open_one() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let rules = with_keys(&[("a", &["a"]), ("b", &["b"])], "");
+        let paid = Order::new("paid");
+        let (cluster, _) = restored([rules.clone(), rules], &upstream, &[&paid]).await;
+        open(&cluster, "b").await;
+        apply(&cluster, &with_keys(&[("b", &["b"])], "")).await;
+
+        let listed = with_keys(&[("b", &["b", "a"])], "");
+        for returned in [listed, with_keys(&[("b", &["b"])], &passthrough("b"))] {
+            let retry = async || settled(&cluster, &paid).await;
+            assert_refused(&cluster, &upstream, &returned, retry).await;
+        }
+    });
+}
+
+#[test]
+fn revoked_api_key_of_a_closed_tenant_does_not_pass_through_to_an_open_one() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let rules = with_keys(&[("a", &["a"]), ("b", &["b"])], &passthrough("shop"));
+        let paid = Order::new("paid");
+        let (cluster, _) = restored([rules.clone(), rules], &upstream, &[&paid]).await;
+        for tenant in ["shop", "b"] {
+            open(&cluster, tenant).await;
+        }
+        apply(&cluster, &with_keys(&[], &passthrough("shop"))).await;
+
+        let response = settled(&cluster, &paid).await;
+        assert_eq!(upstream.executions("paid"), 1);
+        assert_eq!(response.status, 401, "{response:?}");
+        assert_eq!(settled(&cluster, &Order::new("new").tenant("b")).await.status, 201);
+
+        open(&cluster, "a").await;
+        assert_eq!(settled(&cluster, &Order::new("later")).await.status, 201);
+    });
+}
+
+#[test]
+fn passthrough_callers_of_a_closed_tenant_get_no_open_one() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let rules = with_keys(&[("b", &["b"])], &passthrough("shop"));
+        let paid = Order::new("paid").tenant("ann");
+        let (cluster, _) = restored([rules.clone(), rules], &upstream, &[&paid]).await;
+        open(&cluster, "b").await;
+
+        let reassigned = with_keys(&[("b", &["b"])], &passthrough("b"));
+        for moved in [reassigned, with_keys(&[("b", &["b", "ann"])], &passthrough("shop"))] {
+            let retry = async || settled(&cluster, &paid).await;
+            assert_refused(&cluster, &upstream, &moved, retry).await;
+        }
+        apply(&cluster, &with_keys(&[("b", &["b"])], &passthrough("store"))).await;
+    });
+}
+
+#[test]
+fn guests_of_a_closed_tenant_get_no_open_one() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let rules = |tenant: &str| with_keys(&[("b", &["b"])], &guests(tenant));
+        let pay = async |cluster: &Cluster| {
+            assert_eq!(as_guest(cluster, "paid", "Alice").await.status, 201);
+        };
+        let (cluster, _) = restored_after([rules("guests"), rules("guests")], &upstream, pay).await;
+        open(&cluster, "b").await;
+
+        let retry = async || as_guest(&cluster, "paid", "Alice").await;
+        assert_refused(&cluster, &upstream, &rules("b"), retry).await;
+
+        let gifts = guests("b").replace("orders", "gifts");
+        apply(&cluster, &(rules("visitors") + &gifts)).await;
+    });
+}
