@@ -21,6 +21,7 @@ mod sets;
 mod settings;
 pub(crate) mod since_backup;
 mod spellings;
+mod suspensions;
 #[cfg(test)]
 mod tests;
 mod upgrade;

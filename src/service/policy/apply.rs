@@ -22,7 +22,7 @@ use super::document::{is_staged, pin_meaning, place};
 use super::plan::Plan;
 use super::progress::NamingProgress;
 use super::upgrade::{has_feature, keep_compatible, refuse_live_keys};
-use super::{drain, sets, since_backup};
+use super::{drain, sets, since_backup, suspensions};
 use crate::config::naming::RULES_MAX;
 use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Severity};
 use crate::net::offload;
@@ -255,7 +255,7 @@ pub(crate) async fn apply(
         super::spellings::let_pass(client).await;
     }
     latest_metadata(backend, Instant::now() + STEP).await?;
-    let (metadata, stored, _) = backend.naming_state();
+    let (mut metadata, stored, _) = backend.naming_state();
     let (active, document) = (metadata.clone(), stored.document.clone());
     let size = bytes + document.len() + active.policy.as_ref().map_or(0, |it| it.text.len());
     let (folder, is_restore) = (update.folder.clone(), update.from_backup.is_some());
@@ -284,6 +284,9 @@ pub(crate) async fn apply(
         || (keeps_any && plan.needs_barrier && has_feature(backend, FORMER_NAMINGS).await);
     let version = plan.report.version + u64::from(plan.next.is_some());
     let changes = !check && (plan.next.is_some() || abandons);
+    if changes {
+        suspensions::carry_over(backend, &plan, &mut metadata).await?;
+    }
     let entry = audit::describe(entry, version, &plan.report);
     let entry = entry.begin(backend.client().filter(|_| changes)).await?;
     let result = match backend.client().filter(|_| is_supported) {

@@ -1,4 +1,4 @@
-//! What a cluster knows about an operation's journals outlasts a declared rename.
+//! What a cluster knows about an operation's journals outlasts a rename.
 
 use serde_json::json;
 
@@ -69,6 +69,28 @@ fn resuming_stays_suspended_until_the_renamed_operation_shows_a_marker() {
         assert_eq!(post(&cluster, "crashed").await.code(), "outcome-unknown");
         assert_eq!(post(&cluster, "crashed").await.code(), "outcome-indeterminate");
         assert_eq!(upstream.executions("crashed"), 1);
+
+        assert_eq!(post(&cluster, "marked").await.status, 201);
+        assert_eq!(post(&cluster, "resumed").await.status, 201);
+    });
+}
+
+#[test]
+fn resuming_stays_suspended_after_renames_without_former_names() {
+    run(async {
+        let (cluster, upstream) = start("").await;
+        Admin("ops", cluster.api(0)).features_active().await;
+        script(&upstream, &[(201, ""), (502, ""), (201, "complete"), (502, ""), (201, "complete")]);
+        assert_eq!(post(&cluster, "unmarked").await.status, 201);
+        let named = |name: &str| rules("").replace("'orders'", &format!("'{name}'"));
+        for name in ["purchases", "sales"] {
+            apply(&cluster, &named(name)).await;
+        }
+
+        let crashed = post(&cluster, "crashed").await;
+        assert_eq!(upstream.executions("crashed"), 1);
+        assert_eq!(crashed.code(), "outcome-unknown");
+        assert_eq!(post(&cluster, "crashed").await.code(), "outcome-indeterminate");
 
         assert_eq!(post(&cluster, "marked").await.status, 201);
         assert_eq!(post(&cluster, "resumed").await.status, 201);
