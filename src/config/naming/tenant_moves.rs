@@ -145,7 +145,10 @@ impl<'a> PolicyChange<'a> {
             }
         }
         for (digest, &(tenant, _)) in &new_keys {
-            for old in before.iter().filter(|old| identifies(old, old_keys.contains_key(digest))) {
+            // A key that is merely added counts as new, or no open tenant could rotate its keys.
+            let was_listed = old_keys.contains_key(digest);
+            let sources = before.iter().filter(|old| was_listed || old.is_changed);
+            for old in sources.filter(|old| identifies(old, was_listed)) {
                 let to = TenantSource::Fixed(tenant);
                 moves.push(TenantMove { movers: Movers::ApiKey(*digest), from: old.tenant, to });
             }

@@ -118,11 +118,12 @@ fn passthrough_callers_of_a_closed_tenant_get_no_open_one() {
         open(&cluster, "b").await;
 
         let reassigned = with_keys(&[("b", &["b"])], &passthrough("b"));
-        for moved in [reassigned, with_keys(&[("b", &["b", "ann"])], &passthrough("shop"))] {
+        for moved in [reassigned, with_keys(&[("b", &["b", "ann"])], "")] {
             let retry = async || settled(&cluster, &paid).await;
             assert_refused(&cluster, &upstream, &moved, retry).await;
         }
-        apply(&cluster, &with_keys(&[("b", &["b"])], &passthrough("store"))).await;
+        apply(&cluster, &with_keys(&[("b", &["b", "rotated"])], &passthrough("shop"))).await;
+        apply(&cluster, &with_keys(&[("b", &["b", "rotated"])], &passthrough("store"))).await;
     });
 }
 
