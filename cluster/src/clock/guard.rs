@@ -44,6 +44,8 @@ struct State {
     offsets: Offsets,
     timeline: Timeline,
     trusted: bool,
+    /// The last era in which this process has seen a majority of the wall clocks rule a lag out.
+    confirmed_era: Option<u64>,
 }
 
 impl State {
@@ -59,7 +61,7 @@ pub(crate) struct EntryTime {
     pub(crate) at: Timestamp,
     /// The era of cluster time; `None` if `at` is the wall time, because there is none yet.
     pub(crate) era: Option<u64>,
-    /// Whether the wall clock is ahead of `at`, or the median of all wall clocks may be.
+    /// Whether the wall clock is ahead of `at`, or may have missed an outage.
     pub(crate) may_lag: bool,
     /// Whether only a replica group confirms `at`. See [`ClockGuard::is_confirmed_by`].
     pub(crate) is_minority: bool,
@@ -85,7 +87,8 @@ impl ClockGuard {
     pub(crate) fn new(clock: Arc<dyn Clock>, own: NodeId, members: Vec<NodeId>) -> Self {
         let others = members.iter().filter(|member| **member != own).count();
         let (offsets, timeline) = (Offsets::new(others + 1), Timeline::new(others + 1));
-        let state = State { known: members, offsets, timeline, trusted: false };
+        let state =
+            State { known: members, offsets, timeline, trusted: false, confirmed_era: None };
         Self { clock, own, state: Mutex::new(state) }
     }
 
@@ -163,8 +166,7 @@ impl ClockGuard {
         let own = state.timeline.report(now);
         let at = own.time();
         let is_minority = !state.has_majority(now);
-        // This node's wall clock may be the one that has missed an outage.
-        let may_lag = now.wall.since(at) > STEP_MIN || self.lag_max(&state, now) > Millis::ZERO;
+        let may_lag = now.wall.since(at) > STEP_MIN || self.may_have_missed_outage(&state, now);
         Ok(EntryTime { at, era: own.era(), may_lag, is_minority })
     }
 

@@ -32,7 +32,7 @@ use crate::types::NodeId;
 pub(super) const STEP_MIN: Millis = MAX_CLOCK_SKEW.times(2);
 
 /// The largest step forward that is followed without an operator. It covers a reboot of all nodes.
-const FOLLOWED_MAX: Millis = Millis::from_secs(15 * 60);
+pub(super) const FOLLOWED_MAX: Millis = Millis::from_secs(15 * 60);
 
 /// How long a step must keep its size before it is followed.
 const STEP_LASTS: Duration = Duration::from_secs(15);

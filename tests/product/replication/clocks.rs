@@ -60,7 +60,12 @@ impl Skewed {
 
     async fn launch(&mut self, offset: i64) {
         self.set_clocks(0..self.cluster.nodes.len(), offset);
-        for id in 1..=self.cluster.nodes.len() {
+        self.spawn(0..self.cluster.nodes.len());
+        self.cluster.ready().await;
+    }
+
+    fn spawn(&mut self, nodes: std::ops::Range<usize>) {
+        for id in nodes.map(|node| node + 1) {
             let log = self.file(&format!("{id}.log"));
             let log = File::options().create(true).append(true).open(log).unwrap();
             let mut command = Command::new(env!("CARGO_BIN_EXE_oncegate"));
@@ -71,7 +76,6 @@ impl Skewed {
             command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
             self.cluster.start_command(id - 1, &mut command);
         }
-        self.cluster.ready().await;
     }
 
     /// Kills every node once it has saved its cluster time.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::super::offsets::ClockSample;
-use super::super::timeline::{STEP_MIN, TimeReport, shifted, step_ms};
+use super::super::timeline::{FOLLOWED_MAX, STEP_MIN, TimeReport, shifted, step_ms};
 use super::{ClockGuard, State};
 use crate::runtime::random;
 use crate::types::NodeId;
@@ -122,6 +122,15 @@ impl ClockGuard {
         lag_behind(state.timeline.report(now), wall)
     }
 
+    /// Whether this node's wall clock may be the one that has missed a long outage.
+    ///
+    /// A shard then ends its takeovers for good, so one clock that is merely wrong must not cause
+    /// this. Once a majority has confirmed cluster time, this process has measured all later time.
+    pub(super) fn may_have_missed_outage(&self, state: &State, now: ClockSample) -> bool {
+        let is_confirmed = state.timeline.report(now).era() == state.confirmed_era;
+        !is_confirmed && self.lag_max(state, now) > FOLLOWED_MAX
+    }
+
     /// Whether cluster time is known to agree with that of a majority.
     pub(crate) fn is_aligned(&self) -> bool {
         self.lock().timeline.agreement(self.read()) == Some(Ok(()))
@@ -153,6 +162,10 @@ impl ClockGuard {
     pub(crate) fn review(&self, is_supported: bool) {
         let (id, mut state) = (random::draw(), self.lock());
         let now = self.read();
+        if state.offsets.has_majority(now) && self.lag_max(&state, now) <= FOLLOWED_MAX {
+            state.confirmed_era = state.timeline.report(now).era();
+        }
+
         if self.own.is_gateway() || state.timeline.adopt(false, now) {
             return;
         }

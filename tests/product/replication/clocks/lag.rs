@@ -31,11 +31,13 @@ impl Skewed {
         self.upstream.executions(key)
     }
 
-    /// Stops the third node, and moves only the first one's clock. Returns once the second node,
-    /// which has the old date, has noticed that.
+    /// Stops all nodes, and starts two of them. Only the first one's clock shows the outage.
+    /// Returns once the second node, which has the old date, has noticed that.
     async fn split_clocks(&mut self, offset: i64) {
-        self.cluster.kill(2);
+        self.kill().await;
         self.set_clocks(0..1, offset);
+        self.spawn(0..2);
+        self.cluster.node_ready(1).await;
         until("the clocks disagree", || async {
             let status = Admin("ops", self.cluster.api(1)).get("cluster").await;
             status["clock"]["step"]["step_ms"].as_i64() > Some(DAY * 1000)

@@ -197,9 +197,15 @@ async fn lag_is_proven_only_by_a_majority_and_ruled_out_only_by_one() {
         nodes.run(1).await;
         assert_eq!(lag_in_days(&nodes.guards[last - 1]), (0, 0, false));
 
-        // The nodes that are missing may agree with either.
+        // The nodes that are missing may agree with either, but no node has stopped.
         nodes.region = count as u64 / 2;
         nodes.run(12).await;
+        assert_eq!(lag_in_days(&nodes.guards[last - 1]), (0, 20, false));
+
+        // After a restart, the clocks that agree with cluster time may have missed an outage.
+        let saved = nodes.guards[last - 1].report();
+        nodes.restart(last - 1, saved, Some(Millis::ZERO));
+        nodes.run(2).await;
         assert_eq!(lag_in_days(&nodes.guards[last - 1]), (0, 20, true));
 
         nodes.set_clocks(20 * DAY);
@@ -211,6 +217,18 @@ async fn lag_is_proven_only_by_a_majority_and_ruled_out_only_by_one() {
         nodes.run(1).await;
         assert_eq!(lag_in_days(&nodes.guards[last - 1]), (0, 0, false));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn clock_that_is_seconds_ahead_is_no_outage_even_after_a_restart() {
+    let mut nodes = Nodes::start(3).await;
+    nodes.clocks[2].jump_to(5000);
+    nodes.region = 1;
+    let saved = nodes.guards[1].report();
+    nodes.restart(1, saved, Some(Millis::ZERO));
+
+    nodes.run(12).await;
+    assert!(!nodes.guards[1].entry_time().unwrap().may_lag);
 }
 
 /// Seven nodes, of which the first three hold a zone-surviving home and are cut off.
