@@ -15,7 +15,7 @@
 //! - With takeover: becomes fail-closed after a step back, or when the wall clocks get ahead of
 //!   cluster time. More time may have passed at the downstream than shard time shows. The same ends
 //!   takeover in a quarantine.
-//! - With a [noted lag](super::lag): the first grant moves by that lag, if the step accepts it.
+//! - With a [noted lag](super::lag): the first grant and the next lookup move by an accepted lag.
 //! - `Forgotten`: its lifetime restarts.
 //! - From feature version 15, the unmeasured time is also left out of the lifetimes of stored
 //!   requests, of released generations and of tombstones that last for a retention.
@@ -304,16 +304,25 @@ fn unfinished(
     without_lag(moved, steps)
 }
 
-/// Dates the first grant on the clock after `steps`, if the first of them has accepted the lag at
-/// that grant. After any other step, that lag proves nothing.
+/// Dates a request on the clock after `steps`, if the first of them has accepted the lag at its
+/// first grant. After any other step, that lag proves nothing.
 fn without_lag(mut generation: Generation, steps: &[ClockStep]) -> Generation {
     if generation.clock_lag == Millis::ZERO {
         return generation;
     }
 
     if let Some(step) = steps.first().filter(|step| !step.ends_takeover) {
-        let dated = generation.first_granted_at.plus(generation.lag_within(step.unmeasured));
+        let lag = generation.lag_within(step.unmeasured);
+        let dated = generation.first_granted_at.plus(lag);
         generation.first_granted_at = dated.min(generation.granted_at);
+
+        // Its next lookup would look overdue, and a retry would get a final error.
+        if let State::Indeterminate { since } = &mut generation.state {
+            *since = since.plus(lag).min(step.to);
+        }
+        if let Some(lookup) = generation.trail.as_mut().and_then(|trail| trail.lookup.as_mut()) {
+            lookup.next_at = lookup.next_at.map(|next_at| next_at.plus(lag));
+        }
     }
     Generation { clock_lag: Millis::ZERO, ..generation }
 }

@@ -48,6 +48,17 @@ fn only_a_request_from_before_the_outage_is_older_by_it() {
 }
 
 #[test]
+fn accepted_step_does_not_make_the_lookup_of_a_later_request_overdue() {
+    let mut shard = Shard::after_outage(Some(OUTAGE));
+    shard.real += HOUR.get();
+    assert!(matches!(shard.record(1).generation().unwrap().state, State::Indeterminate { .. }));
+
+    shard.accept(OUTAGE);
+    let record = shard.record(1);
+    assert!(record.generation().unwrap().awaited_lookup(HOUR.times(2), shard.clock()).is_some());
+}
+
+#[test]
 fn request_whose_lag_is_unknown_counts_as_one_from_before_the_outage() {
     for lag in [None, Some(Millis::ZERO)] {
         let mut shard = Shard::after_outage(lag);
