@@ -191,6 +191,13 @@ impl<'a> ShardCopy<'a> {
         if self.is_inherited {
             self.log.sweep = None;
         }
+        if self.is_inherited && self.log.complete.is_some() && self.shard != ShardId::META {
+            tracing::info!(
+                shard = self.shard.0,
+                "copying the shard to the backup again, as after a restart, because it cannot \
+                 prove the backup's position; after a rollback, this drops the lost keys"
+            );
+        }
         self.log.sweep.iter_mut().for_each(|sweep| sweep.has_gap = true);
     }
 
