@@ -76,6 +76,12 @@ pub(super) async fn check_for_fork(
     let check = |id: ShardId| async move {
         let Some(replica) = router.replica(id) else { return ForkCheck::OutOfReach };
         loop {
+            // The override brings the leader that this check waits for, and covers this report. A
+            // copy that still runs sends another.
+            if integrity.has_accepted_divergence_since(began) {
+                return ForkCheck::Decided;
+            }
+
             // A confirmation is at most `AGE_MAX` old, so by then it is newer than the report.
             let waited = clock::now() - began;
             let leader_index = confirmed_index(router, id).filter(|_| waited > AGE_MAX);

@@ -109,6 +109,8 @@ struct State {
     announcements: Announcements,
     /// The shards in which this process has found a second cluster.
     forks: BTreeSet<ShardId>,
+    /// When an operator last overrode a divergence.
+    accepted_divergence_at: Option<Instant>,
     /// Whether this process has logged that it keeps its account from a peer.
     has_withheld_account: bool,
     /// The peers whose last report said that they have stopped a replica because of this node.
@@ -156,6 +158,7 @@ impl Integrity {
             accusers,
             announcements: Announcements::default(),
             forks: BTreeSet::new(),
+            accepted_divergence_at: None,
             has_withheld_account: false,
             stopped: BTreeSet::new(),
         };
@@ -440,6 +443,7 @@ impl Integrity {
             state.ledger.disputed.clear();
             state.verdicts.clear();
             state.forks.clear();
+            state.accepted_divergence_at = Some(clock::now());
         });
     }
 

@@ -13,6 +13,7 @@
 //! No better count would help: a witness that was down then sees what a second cluster shows it.
 
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
@@ -152,6 +153,11 @@ impl Integrity {
                 group.checksum.and_then(|it| replica.position.checksums.compare(it, log));
             group.diverged || comparison == Some(Comparison::Forked)
         })
+    }
+
+    /// Whether an operator has overridden a divergence since `time`.
+    pub(crate) fn has_accepted_divergence_since(&self, time: Instant) -> bool {
+        self.lock().accepted_divergence_at.is_some_and(|at| at >= time)
     }
 
     /// Whether [`Integrity::check_for_fork`] has stopped any shard.

@@ -7,10 +7,15 @@ use cluster::testing::simulation::Host;
 use cluster::{NodeId, ShardId};
 use tokio::time::{Instant, sleep};
 
-use super::former_hosts::{A_WHILE, DIVERGED, MOVED, applied, boot, play_after_move, stay_out};
+use super::former_hosts::{
+    A_WHILE, DIVERGED, MOVED, applied, boot, grant_keys_at, play_after_move, stay_out,
+};
 use super::moves::reach_only_the_first_node;
 use super::{ROLLED_BACK, STEP, Scene, TIMEOUT, client, copy_of, is_ready, play, says, until};
+use crate::gateway;
+use crate::history::Name;
 use crate::recovery::grant_keys;
+use crate::workload::name_of;
 use crate::world::{FIRST, id};
 
 /// A node has seen its signal file by then, and is still on probation.
@@ -155,4 +160,33 @@ fn accepted_divergence_ends_the_stop_for_a_second_cluster() {
             scene.assert_serves_and_keeps(&keys).await;
         });
     }
+}
+
+#[test]
+fn accepted_divergence_holds_right_after_copies_with_a_longer_log_have_stopped() {
+    play_after_move(&[SUPPORTED], async |scene, former| {
+        scene.form_second_cluster(former).await;
+        grant_keys_at(&former[0]).await;
+        // Each read adds an entry. A witness judges a longer log only once it has a leader.
+        let (machine, node) = former[0].node().unwrap();
+        let copy = node.client().clone();
+        let reads = machine.spawn(async move {
+            for key in 0..80 {
+                let name = name_of(&Name { tenant: "acme", key: key.to_string() });
+                copy.read(&name, gateway::now() + TIMEOUT).await.unwrap();
+            }
+        });
+        reads.await.unwrap();
+
+        scene.link_first_node(MOVED.map(copy_of), true);
+        until("all stop", || (0..FIRST).all(|node| says(&scene.client(node), DIVERGED))).await;
+        sleep(A_WHILE).await;
+
+        former.iter_mut().for_each(Host::kill);
+        for node in 0..FIRST {
+            scene.touch(node, "accept-divergence").await;
+        }
+        sleep(A_WHILE).await;
+        scene.assert_originals_serve().await;
+    });
 }
