@@ -131,7 +131,8 @@ fn normalized_digest_survives_every_encoding() {
         claim.print.set_normalized(normalized);
         let mut generation = completed(tiny()).generation().unwrap().clone();
         generation.print = claim.print.clone();
-        let (entry, record) = (entry(Command::Claim(claim)), Record::from(generation));
+        let entry = entry(Command::Claim(claim));
+        let record = Record::from(generation);
 
         assert_eq!(version_for(&record), 16);
         for encoding in [Encoding::Envelope, Encoding::Compact] {

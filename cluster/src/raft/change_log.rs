@@ -201,7 +201,8 @@ mod tests {
 
     /// A log of entries 1 to 40, each of which changes the records `index, 0` to `index, 2`.
     fn log(rng: &mut StdRng) -> ChangeLog {
-        let (mut log, mut names) = (ChangeLog::new(0, digest(0), true), Vec::new());
+        let mut log = ChangeLog::new(0, digest(0), true);
+        let mut names = Vec::new();
         for index in 1..=40 {
             names.extend((0..3).map(|number| [index, number]));
             if index == 40 || rng.random_bool(0.3) {

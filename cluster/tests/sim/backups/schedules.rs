@@ -119,7 +119,8 @@ impl Schedule {
 
         let foreign_commits =
             |stage: &Stage| stage.location.contents.lock().unwrap().foreign_commits;
-        let (before, commits) = (self.stage.restorable().await, foreign_commits(&self.stage));
+        let before = self.stage.restorable().await;
+        let commits = foreign_commits(&self.stage);
         self.stage.location.set_down(false);
         self.stage.boot_former_hosts(&mut self.former_hosts).await;
         for _ in 0..8 {
@@ -157,7 +158,8 @@ impl Schedule {
 
     /// Leaves deposed leaders, and replicas that must catch up.
     async fn pay_during_a_fault(&mut self) {
-        let (world, node) = (self.stage.world.clone(), self.random.random_range(0..FIRST));
+        let world = self.stage.world.clone();
+        let node = self.random.random_range(0..FIRST);
         match self.random.random_range(0..3) {
             0 => self.stage.kill(node).await,
             1 => world.isolate(node),

@@ -133,7 +133,8 @@ impl Stage {
 
     /// Completes new keys. A key whose attempt meets a fault may stay unfinished.
     pub(super) async fn pay(&self, count: usize) {
-        let (goal, began) = (self.paid.borrow().len() + count, Instant::now());
+        let goal = self.paid.borrow().len() + count;
+        let began = Instant::now();
         while self.paid.borrow().len() < goal {
             assert!(began.elapsed() < 10 * TIMEOUT, "the cluster does not serve");
             let number = self.keys.replace(self.keys.get() + 1);
@@ -191,7 +192,8 @@ impl Stage {
 
     /// Waits until the backup has every earlier write, or has stopped.
     pub(super) async fn backed_up_or_stopped(&self) -> BackupStatus {
-        let (began, called_at) = (Instant::now(), self.process(0).await.unwrap().1.time());
+        let began = Instant::now();
+        let called_at = self.process(0).await.unwrap().1.time();
         loop {
             let status = self.status(0).await;
             let is_current = status.complete_until > Some(called_at) && status.error.is_none();
@@ -248,7 +250,8 @@ async fn complete(client: Client, name: Name) -> Option<Payment> {
     let claim = Command::Claim(claim(&client, &name, 0, 1).ok()?);
     let Outcome::Granted { grant, .. } = submit(claim).await? else { return None };
 
-    let (name, response) = (name_of(&name), gateway::stored("paid"));
+    let name = name_of(&name);
+    let response = gateway::stored("paid");
     let outcome = submit(Command::Complete { name: name.clone(), grant, response }).await?;
     (outcome == Outcome::Completed).then(|| Payment { name, at: client.time() })
 }
