@@ -12,6 +12,7 @@ from unittest.mock import Mock
 import pytest
 from databases import Relay, Servers, connect, query
 from harness import EXHAUSTIVE, Cluster, Driver, LossyProxy, Upstream
+from host_harness import Host, Provider
 from journal_harness import (
     COMPACT_VARIANTS,
     FULL_VARIANTS,
@@ -28,6 +29,8 @@ CLIENTS |= {"asyncio": "python", "bullmq": "typescript"}
 
 
 def is_selected(item: pytest.Item) -> bool:
+    if item.get_closest_marker("on_demand") and os.environ.get("ON_DEMAND") != "1":
+        return False
     variant = item.callspec.params.get("app") if hasattr(item, "callspec") else None
     if variant in COMPACT_VARIANTS and not item.get_closest_marker("compact"):
         return False
@@ -115,6 +118,15 @@ def spawn(cluster, language):
     with ExitStack() as stack:
         yield lambda endpoints=cluster.endpoints, **options: stack.enter_context(
             closing(Driver(language, endpoints, **options))
+        )
+
+
+@pytest.fixture
+def start_host(cluster):
+    """Takes a command, and the options of `Host`."""
+    with closing(Provider()) as provider, ExitStack() as stack:
+        yield lambda command, endpoint=cluster.endpoints[0], **options: stack.enter_context(
+            closing(Host(command, endpoint, provider, **options))
         )
 
 
