@@ -13,8 +13,8 @@ const MIXED_CREDENTIALS: &str = "\n\
     To choose a policy that fits your callers, see docs/add-keys.md.\n";
 
 const ADVICE: &str = "\n\
-    Send your clients' requests and retries to the gateway. Routes that need attention, and their\n\
-    cures, appear here. `oncegate policy advice` shows what happened on every route.\n";
+    Send your clients' requests and retries to the gateway. Routes that need attention, and what\n\
+    to check, appear here. `oncegate policy advice` shows what happened on every route.\n";
 
 /// The values shown in the banner.
 pub(super) struct Banner<'a> {

@@ -47,7 +47,7 @@ enum PolicyCommand {
     #[command(after_help = "Example:\n  \
         oncegate policy explain policy.toml POST /orders -H 'Idempotency-Key: 1'")]
     Explain(explain::ExplainArgs),
-    /// Show what happened to each route's requests, and the cures for what failed
+    /// Show what happened to each route's requests, and what to check where they failed
     #[command(after_help = "Examples:\n  \
         oncegate policy advice --token-file .oncegate/admin.token\n  \
         ONCEGATE_TOKEN=... oncegate policy advice policy.toml --diff | patch policy.toml")]

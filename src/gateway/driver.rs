@@ -255,7 +255,7 @@ impl Driver {
             self.frozen = Some(Box::pin(self.job.upstream.frozen(&connection)));
             self.attach_journal();
         }
-        self.job.watch.on_send(&self.job.input);
+        self.job.watch.on_send();
         let job = &self.job;
         self.exchange = Exchange::Step(Box::pin(exchange::send(
             &job.outgoing,

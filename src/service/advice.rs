@@ -1,4 +1,4 @@
-//! Reports what has happened to each route's requests, and adds a cure where one is known.
+//! Reports what has happened to each route's requests, and asks what only the user can know.
 //!
 //! | Step | Where |
 //! |---|---|
@@ -11,10 +11,9 @@
 //! Some symptoms show only when `verify` compares the gateway with the API alone. Their entries are
 //! in [`probed`]. Nothing here has any effect on how a request is handled.
 //!
-//! Users paste the lines, and any stranger's request can cause a symptom. So an entry has lines
-//! only if they are safe for every route and caller of the policy, under the entry's condition.
-//! Otherwise it says what was seen, and leaves the change to the user. The product test
-//! `advised_lines` applies the lines of every entry, and fails for an entry that it does not know.
+//! Users paste what is offered, any stranger can cause a symptom, and the tables forget. So traffic
+//! yields lines only for [`timeouts`], and every other cure is a question. The entries of `verify`
+//! may have more lines, because they come from the user's own request.
 
 mod advisor;
 mod callers;
@@ -22,13 +21,13 @@ mod catalogue;
 mod conditions;
 mod cookies;
 pub(crate) mod counts;
+mod credentials;
 mod findings;
 pub(crate) mod headers;
 mod jobs;
 pub(crate) mod ledger;
 mod lines;
 pub(crate) mod probed;
-mod references;
 mod repeats;
 mod responses;
 mod routes;
@@ -39,6 +38,7 @@ mod storage;
 mod symptom;
 #[cfg(test)]
 mod tests;
+pub(crate) mod timeouts;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -48,6 +48,7 @@ pub(crate) use self::catalogue::ignored_key;
 pub(crate) use self::findings::Finding;
 pub(crate) use self::jobs::JobCounter;
 pub(crate) use self::site::Site;
+pub(crate) use self::storage::CHOOSE_ROWS;
 pub(crate) use self::symptom::Symptom;
 use crate::config::{OperationSettings, Policy};
 
@@ -59,13 +60,13 @@ pub(crate) struct Entry {
     pub(crate) symptom: String,
     /// What that costs clients.
     pub(crate) cost: String,
-    /// What to do.
+    /// What only the user can know, and what to do if it is so.
     pub(crate) remedy: String,
-    /// The lines to copy, or `null` if no setting helps.
+    /// Lines that raise the timeouts of a listed operation. Any other advice has `null`.
     pub(crate) lines: Option<String>,
-    /// When the remedy is safe.
+    /// What else bears on the remedy.
     pub(crate) condition: String,
-    /// Shell commands that free the keys which the symptom has left stuck.
+    /// Shell commands that list the keys which may be stuck, and free those that the user marks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) commands: Option<String>,
 }
@@ -76,6 +77,19 @@ pub(crate) struct Subject<'a> {
     pub(crate) policy: &'a Policy,
     pub(crate) settings: &'a OperationSettings,
     pub(crate) site: &'a Site,
+}
+
+impl Subject<'_> {
+    /// A route that issues credentials stores no body on purpose, and no advice may undo that.
+    fn keeps_no_body(&self) -> bool {
+        self.settings.max_snapshot.as_u64() == 0
+    }
+
+    /// The operation of the route's records, if the policy lists it. Any other name is a label.
+    fn listed_name(&self) -> Option<String> {
+        let route = self.site.operation(self.policy).filter(|route| route.listed)?;
+        Some(route.name.into_owned())
+    }
 }
 
 impl Entry {

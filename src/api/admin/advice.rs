@@ -1,4 +1,4 @@
-//! Reports what has happened to the requests of each route, with advice where a cure is known.
+//! Reports what has happened to the requests of each route, with questions that lead to a cure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,14 +41,15 @@ pub(crate) struct AdviceList {
 /// A symptom on one route.
 #[derive(Default, Serialize, Deserialize, ToSchema)]
 pub(crate) struct AdviceView {
-    /// The method and the path, without identifiers. It starts with `SERVICE:` if it has one.
+    /// The method and the path, without identifiers. It starts with `SERVICE:` if it has one. It is
+    /// only for display: as a `match`, it could cover other routes.
     pub(crate) route: String,
     /// The kind of symptom, such as `buffered-stream`.
     pub(crate) code: String,
     /// How often it was seen, summed over the processes.
     pub(crate) count: u64,
     pub(crate) last_seen_at: String,
-    /// The page and the section of the manual that explain it.
+    /// The page and the section of the manual that have an example of the cure.
     #[serde(default)]
     pub(crate) manual: String,
     #[serde(flatten)]

@@ -1,22 +1,25 @@
-//! `oncegate policy advice`: the report by route, its advice, and that advice as a diff.
+//! `oncegate policy advice`: the report by route, its questions, and raised timeouts as a diff.
 
 mod merge;
 mod patch;
+mod screen;
 pub(in crate::cli) mod text;
 
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use serde_json::Map;
+use serde_json::{Map, Value};
 
 use self::patch::Patch;
+use self::screen::screen;
 use super::{PATH, history, inspect};
 use crate::api::responses::{AdviceList, PolicyResponse};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::response::decode;
-use crate::service::policy::difference;
+use crate::config::Policy;
+use crate::service::policy::{difference, place};
 use crate::telemetry::text::printable;
 
 /// Traffic cannot show these, and their absence from the list must not reassure anyone.
@@ -25,12 +28,18 @@ const UNSEEN: &str = "Traffic does not show whether an unlisted header or cookie
     --variant and --run.\nOnly you can say which routes move money or issue credentials, and \
     whether a client takes a new key\nfor its retry.";
 
-const ASK_FOR_DIFF: &str =
-    "To get these lines as a diff against your policy, add the name of its file to this command.";
+const LABELS: &str = "A route's label is only for display, and {id} stands for any segment that \
+    looked like an identifier.\nWrite each match from your API's own routes.";
+
+const ASK_FOR_DIFF: &str = "To get these timeouts as a diff against your policy, add the name of its file to this command.";
+
+/// How many differences in admins and API keys are listed.
+const ACCESS_CHANGES_MAX: usize = 20;
 
 #[derive(Debug, Args)]
 pub(super) struct AdviceArgs {
-    /// The file of the active policy, against which to print the lines as a diff. It is not changed
+    /// The file of the active policy, against which to print raised timeouts as a diff. It is not
+    /// changed
     file: Option<PathBuf>,
     /// Print the report to stderr, so that stdout has only the diff
     #[arg(long, requires = "file", conflicts_with = "json")]
@@ -40,64 +49,129 @@ pub(super) struct AdviceArgs {
 }
 
 pub(super) fn list(args: &AdviceArgs) -> Result<(), CliError> {
-    let mut document = args.api.get(&format!("{PATH}/advice"), &Map::new())?;
-    let list: AdviceList = decode(&document)?;
-    let patch = args.file.as_deref().map(|file| patch_for(file, &list, &args.api));
+    let document = args.api.get(&format!("{PATH}/advice"), &Map::new())?;
+    let mut list: AdviceList = decode(&document)?;
+    let has_lines = list.advice.iter().any(|advice| advice.entry.lines.is_some());
+    let active = (has_lines || args.file.is_some()).then(|| active_text(&args.api)).transpose()?;
+
+    // This host may lack the files that the policy names.
+    let policy = active.as_ref().map(|text| Policy::parse_partially(&place(Path::new("")), text));
+    let withheld = screen(&mut list.advice, policy.as_ref());
+    let file = args.file.as_deref().zip(active.as_deref());
+    let change = file.map(|(file, active)| FileChange::new(file, active, &list));
     if args.api.json {
-        if let Some(patch) = patch {
-            document["diff"] = patch?.diff.into();
-        }
-        println!("{document}");
-        return Ok(());
+        return print_json(document, &list, change.transpose()?);
     }
 
     let say = |text: &str| if args.diff { eprintln!("{text}") } else { println!("{text}") };
     say(&[text::table(&list), text::findings(&list, |_| true), text::advice(&list)].concat());
+    if withheld > 0 {
+        say(&format!(
+            "Lines or commands that this node has sent are not safe to copy, and were left out \
+             ({withheld}).\nUpgrade the node, or see docs/guides/advice.md#cures."
+        ));
+    }
+    if !list.advice.is_empty() {
+        say(LABELS);
+    }
     say(UNSEEN);
 
-    let Some((file, patch)) = args.file.as_deref().zip(patch) else {
+    let Some(FileChange { file, patch, warning }) = change.transpose()? else {
         if list.advice.iter().any(|advice| advice.entry.lines.is_some()) {
             say(ASK_FOR_DIFF);
         }
         return Ok(());
     };
-    let Patch { diff, left_out } = patch?;
-    for advice in left_out {
+    for advice in patch.left_out {
         say(&format!("\nThe diff lacks the lines for {}.", printable(&advice)));
     }
+    if let Some(warning) = warning {
+        say(&format!("\n{warning}"));
+    }
 
-    let file = printable(&file.to_string_lossy()).into_owned();
-    if diff.is_empty() {
-        say(&format!("\nThe advice has no change for {file}."));
+    if patch.diff.is_empty() {
+        say(&format!("\nThe advice has no change for {file}. A diff only ever raises timeouts."));
         return Ok(());
     }
     say(&format!(
-        "\nNothing was changed. If the conditions above hold, add `--diff | patch {file}` to this \
+        "\nNothing was changed. To raise these timeouts, add `--diff | patch {file}` to this \
          command.\n"
     ));
-    print_exactly(&diff)
+    print_exactly(&patch.diff)
 }
 
-fn patch_for(file: &Path, list: &AdviceList, api: &ApiArgs) -> Result<Patch, CliError> {
-    let (_, text) = inspect(file)?;
-
-    // A line is safe only under the policy that it was written for. Access has no bearing.
+fn active_text(api: &ApiArgs) -> Result<String, CliError> {
     let active = history::fetch(api, None)?;
-    let mut changes = difference(decode::<PolicyResponse<'_>>(&active)?.policy, &text);
-    changes.retain(|change| {
-        let setting = change.split([' ', '[', '.']).nth(1);
-        !matches!(setting, Some("admin" | "tenant"))
-    });
-    if let Some(change) = changes.first() {
-        return Err(CliError::Message(format!(
-            "the advice is for the active policy, from which {} differs ({}). To get a diff, apply \
-             the file or restart `dev` first, or use the output of `oncegate policy show`",
-            file.display(),
-            printable(change)
-        )));
+    Ok(decode::<PolicyResponse<'_>>(&active)?.policy.to_owned())
+}
+
+/// Prints the node's document, with only those lines and commands that `list` has kept.
+fn print_json(
+    mut document: Value,
+    list: &AdviceList,
+    change: Option<FileChange>,
+) -> Result<(), CliError> {
+    let sent = document["advice"].as_array_mut().into_iter().flatten();
+    for (sent, kept) in sent.filter_map(Value::as_object_mut).zip(&list.advice) {
+        sent.insert("lines".to_owned(), kept.entry.lines.clone().into());
+        if kept.entry.commands.is_none() {
+            sent.remove("commands");
+        }
     }
 
-    Patch::new(file, &text, &list.advice)
+    if let Some(FileChange { patch, warning, .. }) = change {
+        warning.iter().for_each(|warning| eprintln!("{warning}"));
+        document["diff"] = patch.diff.into();
+    }
+    println!("{document}");
+    Ok(())
+}
+
+/// What the advice means for the user's file.
+struct FileChange {
+    /// Its name, for printing.
+    file: String,
+    patch: Patch,
+    /// What else applying the file would change.
+    warning: Option<String>,
+}
+
+impl FileChange {
+    fn new(path: &Path, active: &str, list: &AdviceList) -> Result<Self, CliError> {
+        let (_, text) = inspect(path)?;
+        let file = printable(&path.to_string_lossy()).into_owned();
+
+        // The advice is about the active policy's operations, on which access has no bearing.
+        let (of_access, others): (Vec<_>, Vec<_>) =
+            difference(active, &text).into_iter().partition(|change| {
+                matches!(change.split([' ', '[', '.']).nth(1), Some("admin" | "tenant"))
+            });
+        if let Some(change) = others.first() {
+            return Err(CliError::Message(format!(
+                "the advice is for the active policy, from which {file} differs ({}). To get a \
+                 diff, apply the file or restart `dev` first, or use the output of `oncegate \
+                 policy show`",
+                printable(change)
+            )));
+        }
+
+        let warning = (!of_access.is_empty()).then(|| access_warning(&file, &of_access));
+        Ok(Self { patch: Patch::new(path, &text, &list.advice)?, file, warning })
+    }
+}
+
+fn access_warning(file: &str, changes: &[String]) -> String {
+    let mut text = format!(
+        "warning: {file} has other admins, tenants or API keys than the active policy, and applying \
+         it would change them:\n"
+    );
+    for change in changes.iter().take(ACCESS_CHANGES_MAX) {
+        text += &format!("  {}\n", printable(change));
+    }
+    if changes.len() > ACCESS_CHANGES_MAX {
+        text += &format!("  and {} more\n", changes.len() - ACCESS_CHANGES_MAX);
+    }
+    text + "To keep the active ones, edit the output of `oncegate policy show` instead."
 }
 
 /// A diff must repeat the file's bytes, such as a byte order mark, which a terminal gets escaped.

@@ -13,7 +13,7 @@ use crate::net::json_rpc::with_members;
 use crate::net::raw_json;
 use crate::protocols::Protocol;
 use crate::service::advice::ledger::{Advice, Ledger};
-use crate::service::advice::{Advisor, Symptom, is_json_rpc, probed};
+use crate::service::advice::{Advisor, Entry, Symptom, is_json_rpc, probed};
 
 impl Rig<'_> {
     /// Adds the gateway's advice for the `wanted` symptoms, unless the report has it already.
@@ -28,6 +28,8 @@ impl Rig<'_> {
         for Advice { symptom, entry, .. } in all {
             let name = format!("advice {}", symptom.code());
             if wanted(&symptom) && !has_own_check(&symptom) && !report.has(&name) {
+                // Its remedy spells out the same settings, as a question.
+                let entry = Entry { lines: None, ..entry };
                 let line = Line::new(Verdict::Misfit);
                 let is_lost_stream = lacks_replay && symptom == Symptom::BufferedStream;
                 let line =

@@ -33,9 +33,9 @@ impl Watch {
         Self { advisor, sent_at: None, unfinished: None }
     }
 
-    pub(super) fn on_send(&mut self, input: &ClaimInput) {
+    pub(super) fn on_send(&mut self) {
         self.sent_at = Some(Instant::now());
-        self.advisor.granted(input);
+        self.advisor.granted();
     }
 
     /// Counts the attempt that this event ends, if it may have run.

@@ -12,7 +12,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use http::{HeaderMap, Method, StatusCode, Uri, request, response};
 use protocol::internal::RequestDigest;
 
-use super::{Site, Subject, Symptom, callers, headers, ledger, references, secrets};
+use super::{Site, Subject, Symptom, callers, headers, ledger, secrets};
 use crate::config::operation::SNAPSHOT_MAX;
 use crate::config::process::REQUEST_BODY_MAX;
 use crate::config::{
@@ -127,10 +127,9 @@ impl Advisor {
     }
 
     /// The request is about to run.
-    pub(crate) fn granted(&self, input: &ClaimInput) {
+    pub(crate) fn granted(&self) {
         if self.settings.lacks_references {
-            let field = || references::guess(input.request()?);
-            ledger::note(&self.policy, &(self.site(), Symptom::NoReferences), 0, field);
+            self.note(Symptom::NoReferences, 0);
         }
     }
 

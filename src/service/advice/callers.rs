@@ -1,4 +1,5 @@
-//! Writes the lines that admit callers. They name headers, never values.
+//! Finds a request's likely credentials, and writes the lines with which `verify` admits its
+//! caller. Both name headers, never values.
 //!
 //! A credential can be part of a record's name. If a line makes something a credential that changes
 //! between attempts, or that a guest gains between them, the retry gets another record and runs
@@ -10,11 +11,10 @@ use std::collections::BTreeSet;
 use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderMap, HeaderName};
 
+use super::Subject;
 use super::cookies::is_routine;
 use super::headers::{NAME_BYTES_MAX, is_credential, is_forgery_token, mentions};
-use super::ledger::Evidence;
 use super::lines::{list, quoted, table_of};
-use super::{Subject, Symptom};
 use crate::auth::tenant::cookies;
 use crate::config::{
     CredentialSource, ForwardTenant, Isolate, OperationSettings, Policy, Rotation,
@@ -36,19 +36,20 @@ pub(super) fn admit(subject: Subject<'_>, headers: &HeaderMap) -> Option<String>
     }
 
     // It is a guest's, or has its credential in the query or the body.
-    admit_guests(subject).or_else(|| {
-        let may_rotate =
-            subject.policy.auth_options.delegates() && subject.settings.isolate == Isolate::Tenant;
-        let rotating = passthrough(subject, &[]).filter(|_| may_rotate)?;
-        Some(match subject.settings.callers.tenant {
-            Some(_) => rotating,
-            None => format!("{rotating}\n{}", guest_table(subject)),
-        })
+    if may_admit_guests(subject) {
+        return Some(guest_table(subject));
+    }
+    let may_rotate =
+        subject.policy.auth_options.delegates() && subject.settings.isolate == Isolate::Tenant;
+    let rotating = passthrough(subject, &[]).filter(|_| may_rotate)?;
+    Some(match subject.settings.callers.tenant {
+        Some(_) => rotating,
+        None => format!("{rotating}\n{}", guest_table(subject)),
     })
 }
 
-/// Gives the route a `tenant`, and leaves the mode of authentication as it is.
-pub(super) fn admit_guests(subject: Subject<'_>) -> Option<String> {
+/// Whether the route can get a `tenant`, with the mode of authentication as it is.
+pub(super) fn may_admit_guests(subject: Subject<'_>) -> bool {
     let auth = &subject.policy.auth_options;
     let settings = subject.settings;
     let keeps_record = match auth.rotation() {
@@ -60,7 +61,7 @@ pub(super) fn admit_guests(subject: Subject<'_>) -> Option<String> {
             !reads_cookies && auth.forward.is_none() && settings.keys.natural.is_empty()
         }
     };
-    (keeps_record && !vouches(settings)).then(|| guest_table(subject))
+    keeps_record && !vouches(settings)
 }
 
 fn guest_table(subject: Subject<'_>) -> String {
@@ -95,60 +96,13 @@ pub(super) fn unlisted<'a>(subject: Subject<'_>, sent: &'a [String]) -> Option<V
     (is_refused && !callers.ignores_credentials).then(|| sent.iter().filter(is_header).collect())
 }
 
-/// Adds [`likely_credentials`] to `from`, and leaves the mode of authentication as it is. `None` if
-/// no line is certain to tell the callers apart, and to recognize their retries.
-pub(super) fn extend_from(
-    subject: Subject<'_>,
-    sent: &[&String],
-    seen: Evidence<'_>,
-) -> Option<String> {
-    let is_cookie = |name: &str| name.starts_with("cookie:");
-    let is_complete =
-        |sent: &[&String]| sent.iter().filter(|name| !is_cookie(name)).count() < LIKELY_MAX;
-    if !is_complete(sent) || !tolerates_any_source(subject) {
-        return None;
-    }
-
-    // A policy has one `from`, so every entry has the same line, and none undoes another.
-    let policy = subject.policy;
-    let of_all_routes = seen.symptoms().filter_map(|(site, symptom)| {
-        let Symptom::UnlistedCredential { sent } = symptom else { return None };
-        unlisted(Subject { policy, settings: site.settings(policy)?, site }, sent)
-    });
-    let mut added = BTreeSet::from_iter(of_all_routes.filter(|sent| is_complete(sent)).flatten());
-    if added.iter().any(|name| *name == ALL_COOKIES) {
-        added.retain(|name| !is_cookie(name));
-    }
-
-    let mode = if policy.auth_options.forward.is_some() { "forward" } else { "passthrough" };
-    let listed = listed(policy);
-    let from =
-        list(listed.iter().map(String::as_str).chain(added.iter().map(|name| name.as_str())));
-    Some(format!("[auth.{mode}]    # keep its other settings\nfrom = {from}"))
-}
-
-/// Whether every retry keeps its record, even if `from` lists something that is no credential.
-fn tolerates_any_source(subject: Subject<'_>) -> bool {
-    match subject.policy.auth_options.rotation() {
-        Some(Rotation::Stable | Rotation::Mixed) => false,
-        Some(Rotation::Rotating) => subject.holds_everywhere(|route| {
-            let shares_keys =
-                |guests| guests == tenant(subject) && route.isolate == Isolate::Tenant;
-            !vouches(route) && route.callers.anonymous_tenant().is_none_or(shares_keys)
-        }),
-        // The auth endpoint names the caller, but a guest who signs in becomes another one.
-        None => subject.holds_everywhere(|route| route.callers.anonymous_tenant().is_none()),
-    }
-}
-
 /// The entries of `from`.
-fn listed(policy: &Policy) -> Vec<String> {
+pub(super) fn listed(policy: &Policy) -> Vec<String> {
     policy.auth_options.delegated_sources().iter().map(source_name).collect()
 }
 
-/// The entries that `from` may lack for a request. No name proves which of several cookies holds
-/// the session, and a wrong guess would give one user another's response. So the list then has
-/// [`ALL_COOKIES`], and the single cookies are only hints.
+/// The entries that `from` may lack for a request. [`ALL_COOKIES`] stands for cookies whose names
+/// are not shown, or of which any may hold the session.
 pub(super) fn likely_credentials(subject: Subject<'_>, headers: &HeaderMap) -> Vec<String> {
     let names = BTreeSet::from_iter(credentials(subject, headers).iter().map(source_name));
     let (mut cookies, mut likely): (Vec<_>, Vec<_>) =
@@ -237,7 +191,7 @@ pub(super) fn header_source(name: &HeaderName) -> CredentialSource {
 
 /// The tenant of the policy's users. Guests need the same one, so that a retry that has gained a
 /// session cookie does not run again.
-fn tenant(subject: Subject<'_>) -> &str {
+pub(super) fn tenant(subject: Subject<'_>) -> &str {
     let auth = &subject.policy.auth_options;
     match (&auth.passthrough, auth.forward.as_ref().map(|forward| &forward.tenant)) {
         (Some(passthrough), _) => &passthrough.tenant,

@@ -54,10 +54,10 @@ pub(crate) struct StatusCounts {
     pub(crate) stored: u64,
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) replayed: u64,
-    /// Those that showed no sign that nothing ran. A rule for the status would release them too.
+    /// All but the successes that only asked the edge to send the request elsewhere.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) ordinary: u64,
-    /// The ordinary ones whose body was empty or was not read. A rule for bodies would catch them.
+    /// The others. A node of 0.10.0 offers a `store` rule while either of these two counts is zero.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) bodiless: u64,
     /// Those that set a cookie which their client is likely to need.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use super::lines::quoted;
 use super::routes::Counter;
 use super::site::SiteRef;
 use super::{Entry, Subject, Symptom, ledger};
@@ -57,33 +56,13 @@ pub(super) fn key_collision(subject: Subject<'_>) -> Option<Entry> {
         cost: "It gets operation-mismatch, which the libraries raise as KeyReused, so this job \
             never runs."
             .into(),
-        remedy: "Give the operation keys of its own, or let producers put the job's name in the \
-            key."
+        remedy: "Are the two operations different work? If so, set scope = \"route\" in this \
+            one's [[operation]], or let producers put the job's name in the key."
             .into(),
-        lines: own_keys(subject),
-        condition: "That is safe if the two operations are different work. If they are two names \
-            of one job, it would run twice, so use \"former_names\" instead. A key that is \
-            already in use stays taken until it expires, so give the refused job a new one."
+        condition: "If they are two names of one job, it would then run twice, so use \
+            \"former_names\" instead. A key that is already in use stays taken until it expires, \
+            so give the refused job a new one."
             .into(),
-        commands: None,
-    })
-}
-
-/// In `[defaults]`, the setting would let a request run again on another path.
-fn own_keys(subject: Subject<'_>) -> Option<String> {
-    const LINE: &str = "scope = \"route\"";
-
-    if subject.settings.route.is_some() {
-        return Some(subject.operation(LINE));
-    }
-
-    // Every operation needs a route, so the job gets one that no API is likely to serve.
-    let name = subject.site.job()?;
-    let is_segment = name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    let route = quoted(&format!("POST /worker-jobs/{name}"));
-    (is_segment && subject.site.service.is_none()).then(|| {
-        let head = format!("[[operation]]\nmatch = {route}    # no request needs to match it");
-        format!("{head}\nname = {}\n{LINE}", quoted(name))
+        ..Entry::default()
     })
 }

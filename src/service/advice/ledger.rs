@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::counts::Counts;
 use super::routes::{self, Routes};
-use super::{Entry, Finding, Site, Subject, Symptom, catalogue, conditions, findings};
+use super::{Entry, Finding, Site, Subject, Symptom, catalogue, findings};
 use crate::config::{OperationSettings, Policy};
 use crate::telemetry::log_limit::LogLimit;
 use crate::telemetry::logs::POLICY_ADVICE;
@@ -47,7 +47,7 @@ pub(crate) struct Tally {
     pub(super) first_seen: Option<Timestamp>,
     /// The highest value, in the unit of its [`Symptom`].
     pub(crate) measure: u64,
-    /// The name of a field that the cure can use.
+    /// The name of a header that may hold a key.
     pub(super) field: Option<String>,
     #[serde(skip)]
     logged_at: Timestamp,
@@ -87,13 +87,9 @@ pub(super) struct Evidence<'a> {
     ledger: &'a Ledger,
 }
 
-impl<'a> Evidence<'a> {
-    pub(super) fn symptoms(self) -> impl Iterator<Item = &'a (Site, Symptom)> {
-        self.ledger.symptoms.keys()
-    }
-
-    pub(super) fn symptoms_of(self, site: &Site) -> impl Iterator<Item = &'a Symptom> {
-        self.symptoms().filter(move |(other, _)| other == site).map(|(_, symptom)| symptom)
+impl Evidence<'_> {
+    pub(super) fn has(self, site: &Site, symptom: Symptom) -> bool {
+        self.ledger.symptoms.contains_key(&(site.clone(), symptom))
     }
 }
 
@@ -223,23 +219,9 @@ impl Ledger {
         let tally = self.symptoms.get(key)?;
         let seen = Evidence { tally, counts, ledger: self };
         let subject = Subject { policy, settings: site.settings(policy)?, site: &site };
-        let mut entry = catalogue::entry(subject, &symptom, seen)?;
-
-        // With a `tenant`, the callers with that credential would be guests, and share responses.
-        let is_guest = matches!(&symptom, Symptom::UnlistedCredential { sent } if sent.is_empty());
-        if is_guest && has_unlisted_credential(subject, seen) && entry.lines.take().is_some() {
-            entry.remedy += conditions::NO_SAFE_LINE;
-        }
+        let entry = catalogue::entry(subject, &symptom, seen)?;
         Some(Advice { site, symptom, tally: tally.clone(), entry })
     }
-}
-
-/// Whether a request to the route had something that may be a credential, and is not in `from`.
-fn has_unlisted_credential(subject: Subject<'_>, seen: Evidence<'_>) -> bool {
-    seen.symptoms_of(subject.site).any(|symptom| {
-        matches!(symptom, Symptom::UnlistedCredential { sent } if !sent.is_empty())
-            && catalogue::entry(subject, symptom, seen).is_some()
-    })
 }
 
 /// Counts a symptom in this process. `field` is called only when the symptom is logged.

@@ -1,4 +1,6 @@
 //! Writes the lines of a policy.
+//!
+//! A [`Subject`] writes its route's label into a `match`, so only `verify` may use those methods.
 
 use serde_json::Value;
 
@@ -23,12 +25,6 @@ impl Subject<'_> {
             return Vec::from_iter(lines.map(|line| format!("# {line}"))).join("\n");
         }
         operation("", &self.site.route(), self.site.service.as_deref(), settings)
-    }
-
-    /// The operation of the route's records, unless each of its paths is one.
-    pub(super) fn operation_name(&self) -> Option<String> {
-        let route = self.site.operation(self.policy)?;
-        (route.listed || !self.site.path.contains('{')).then(|| route.name.into_owned())
     }
 
     /// A listed route that may lose requests to a new operation for this one.
@@ -76,19 +72,6 @@ fn operation(note: &str, route: &str, service: Option<&str>, settings: &str) -> 
 
 pub(super) fn defaults(settings: &str) -> String {
     format!("[defaults]    # or the operation, if it has the setting\n{settings}")
-}
-
-/// A value on one line. Apart from its tables, JSON is valid TOML.
-pub(super) fn inline(value: &Value) -> String {
-    match value {
-        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(inline)).join(", ")),
-        Value::Object(members) => {
-            let pair =
-                |(name, value): (&String, _)| format!("{} = {}", quoted(name), inline(value));
-            format!("{{ {} }}", Vec::from_iter(members.iter().map(pair)).join(", "))
-        }
-        scalar => scalar.to_string(),
-    }
 }
 
 pub(super) fn list(texts: impl IntoIterator<Item = impl AsRef<str>>) -> String {

@@ -125,7 +125,7 @@ pub(super) fn refusal(
 }
 
 /// Whether the `store` rule for an empty body would match.
-pub(super) fn is_blank(body: &[u8]) -> bool {
+fn is_blank(body: &[u8]) -> bool {
     body.trim_ascii().is_empty()
 }
 

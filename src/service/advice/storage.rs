@@ -2,16 +2,13 @@
 //!
 //! The cure is a `store` rule, but a rule sees only a status or a body, and not the sign that was
 //! noticed. If it also matches a response that followed an effect, that request's retry runs again.
-//! So a rule is printed only while the route has stored no other response that it would match.
+//! Traffic cannot show that no such response exists, so the entries ask.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use protocol::policy::Effect;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::ledger::Evidence;
-use super::lines::inline;
 use super::{Entry, Subject, Symptom};
 
 /// How much earlier than a process's own clock the cluster may have dated a response.
@@ -20,8 +17,13 @@ const CLOCK_MARGIN_MS: u64 = 5000;
 const STUCK: &str = "Every retry gets that response until the key expires, so the request never \
     runs.";
 
+const BY_HEADER: &str = "Idempotency-Outcome: retryable";
+
+/// Stands between the commands. Those of 0.10.0, which may mark the rows themselves, lack it.
+pub(crate) const CHOOSE_ROWS: &str = "# Look up each row in your API's records. Write the verdict \"forgotten\" only if it never ran.";
+
 /// What a rule releases.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy)]
 enum Release {
     Status(u16),
     /// No rule can release a successful status.
@@ -55,49 +57,47 @@ pub(super) fn entry(subject: Subject<'_>, symptom: &Symptom, seen: Evidence<'_>)
         return None;
     }
 
-    let proven = release.filter(|release| release.is_proven(subject, seen));
-    let (remedy, condition) = texts(release, proven.is_some());
+    let (remedy, condition) = texts(release);
     Some(Entry {
         symptom: symptom_text,
         cost: cost.into(),
-        remedy: remedy.into(),
-        lines: proven.map(|_| subject.operation(&store_line(subject, seen))),
-        condition: condition.into(),
+        remedy,
+        lines: None,
+        condition,
         commands: Some(commands(subject, status, seen)),
     })
 }
 
-fn texts(release: Option<Release>, is_proven: bool) -> (&'static str, &'static str) {
-    const DECLARED: &str = "The header is safe on a response that follows no effect.";
-    match (release, is_proven) {
-        (Some(Release::Status(_)), true) => (
-            "Release the key after this status, and then free the keys that have it.",
-            "That is safe only if the route does no work before any response with this status. If \
-             it may, let those responses have Idempotency-Outcome: final, which overrides the \
-             rule, or write \"store\" in place of \"release\", which ends this advice.",
+fn texts(release: Option<Release>) -> (String, String) {
+    const PLACE: &str = "in its [[operation]], beside the \"store\" rules that it has or inherits";
+
+    match release {
+        Some(Release::Status(status)) => (
+            format!(
+                "Does this route send {status} only when nothing ran? If so, set store = \
+                 {{ \"{status}\" = \"release\" }} {PLACE}."
+            ),
+            format!(
+                "If it can send {status} after an effect, that rule runs the request again. Then \
+                 let the sender of the refusal add {BY_HEADER}. The rule \"{status}\" = \"store\" \
+                 ends this advice."
+            ),
         ),
-        (Some(Release::Status(_)), false) => (
-            "The route has also stored this status without that sign, so a \"store\" rule could \
-             run a finished request again. Let the sender of the refusal add Idempotency-Outcome: \
-             retryable, or let the handler add Idempotency-Outcome: final to its own responses.",
-            "After the second change, or if the route never does work before this status, a rule \
-             that releases it is safe.",
+        Some(Release::EmptyBody) => (
+            format!(
+                "Does every response that follows an effect have a body, including errors and \
+                 redirects? If so, set store = {{ release = {{ \"\" = \"\" }} }} {PLACE}."
+            ),
+            format!(
+                "If not, that rule runs a request again, so let the API add {BY_HEADER} to this \
+                 response. The rule also leaves the outcome unknown if a body exceeds \
+                 \"max_snapshot\"."
+            ),
         ),
-        (Some(Release::EmptyBody), true) => (
-            "Release the key after an empty body, or let the API add Idempotency-Outcome: \
-             retryable to this response. Then free the keys that have it.",
-            "The rule is safe only if every response that follows an effect has a body, including \
-             errors and redirects. It also leaves the outcome unknown if a body exceeds \
-             \"max_snapshot\".",
+        None => (
+            format!("Does this response follow no effect? If so, let the API add {BY_HEADER}."),
+            "No \"store\" rule can release it.".to_owned(),
         ),
-        (Some(Release::EmptyBody), false) => (
-            "Let the API add Idempotency-Outcome: retryable to this response, or release the key \
-             after an empty body, with store = { release = { \"\" = \"\" } }.",
-            "The header is safe on a response that follows no effect. The rule is safe only if \
-             every response that follows an effect has a body, which this route's traffic has not \
-             shown.",
-        ),
-        (None, _) => ("Let the API add Idempotency-Outcome: retryable to this response.", DECLARED),
     }
 }
 
@@ -115,7 +115,7 @@ fn release_for(symptom: &Symptom) -> Option<Release> {
 /// Some rate limiters put `Retry-After` on every response.
 fn is_routine(symptom: &Symptom, subject: Subject<'_>, seen: Evidence<'_>) -> bool {
     matches!(symptom, Symptom::StoredRefusal { .. })
-        && seen.symptoms_of(subject.site).any(|other| *other == Symptom::RoutineRetryAfter)
+        && seen.has(subject.site, Symptom::RoutineRetryAfter)
 }
 
 impl Release {
@@ -130,63 +130,18 @@ impl Release {
             Self::EmptyBody => {
                 let effects = settings.body_rules.iter().flat_map(|rules| rules.published());
                 effects.into_iter().any(|(_, rules)| {
-                    rules.as_array().is_some_and(|rules| rules.contains(&empty_body()))
+                    rules.as_array().is_some_and(|rules| rules.contains(&json!({ "": [""] })))
                 })
             }
         }
     }
-
-    /// Whether the rule would have matched nothing but refusals.
-    fn is_proven(self, subject: Subject<'_>, seen: Evidence<'_>) -> bool {
-        let statuses = &seen.counts.statuses;
-        match self {
-            Self::Status(status) => statuses.get(&status).is_none_or(|counts| counts.ordinary == 0),
-            // Many successes are empty, so it is not enough that none has been seen yet.
-            Self::EmptyBody => {
-                seen.counts.usual_status().is_some()
-                    && statuses.values().all(|counts| counts.bodiless == 0)
-                    && !subject.settings.stream
-            }
-        }
-    }
 }
 
-fn empty_body() -> Value {
-    json!({ "": [""] })
-}
-
-/// An operation's table replaces that of `[defaults]`, and one pasted line replaces another. So the
-/// line repeats the present rules, and has those of all the route's advice.
-fn store_line(subject: Subject<'_>, seen: Evidence<'_>) -> String {
-    let settings = subject.settings;
-    let symptoms = seen.symptoms_of(subject.site).filter(|it| !is_routine(it, subject, seen));
-    let mut added = BTreeSet::from_iter(symptoms.filter_map(release_for));
-    added.retain(|release| release.is_proven(subject, seen) && !release.is_declared(subject));
-
-    let mut by_status = Vec::from_iter(settings.store.entries());
-    let mut by_body = settings.body_rules.as_ref().map(|it| it.published()).unwrap_or_default();
-    for release in added {
-        match release {
-            Release::Status(status) => by_status.push((status.to_string(), Effect::Release)),
-            Release::EmptyBody => {
-                if let Value::Array(rules) = by_body.entry("release").or_insert_with(|| json!([])) {
-                    rules.push(empty_body());
-                }
-            }
-        }
-    }
-
-    let by_status = by_status.iter().map(|(name, it)| format!("\"{name}\" = \"{}\"", it.as_str()));
-    let by_body = by_body.iter().map(|(effect, rules)| format!("{effect} = {}", inline(rules)));
-    format!("store = {{ {} }}", Vec::from_iter(by_status.chain(by_body)).join(", "))
-}
-
-/// The commands that free the keys. They mark the rows themselves only if no ordinary response is
-/// known to be among them, because a forgotten key runs again.
+/// The commands that list the keys, and free those that the user has marked. They mark none
+/// themselves, because a forgotten key runs again.
 fn commands(subject: Subject<'_>, status: u16, seen: Evidence<'_>) -> String {
     let mut export = format!("oncegate records export --status {status} --format csv");
-    let operation = subject.operation_name();
-    if let Some(name) = &operation {
+    if let Some(name) = subject.listed_name() {
         export += &format!(" --operation '{}'", name.replace('\'', r"'\''"));
     }
     if let Some(first) = seen.tally.first_seen {
@@ -195,12 +150,6 @@ fn commands(subject: Subject<'_>, status: u16, seen: Evidence<'_>) -> String {
         export += &format!(" --since {since}");
     }
 
-    let counts = seen.counts.statuses.get(&status);
-    let has_only_refusals = status >= 400 && counts.is_some_and(|counts| counts.ordinary == 0);
-    let marking = if has_only_refusals && operation.is_some() {
-        " \\\n  | sed '2,$s/^/forgotten/' >stuck.csv    # delete any row whose request has run"
-    } else {
-        " >stuck.csv\n# Write the verdict \"forgotten\" only in the rows whose requests never ran."
-    };
-    format!("{export}{marking}\noncegate records resolve --file stuck.csv --reason 'nothing ran'")
+    let resolve = "oncegate records resolve --file stuck.csv --reason 'nothing ran'";
+    format!("{export} >stuck.csv\n{CHOOSE_ROWS}\n{resolve}")
 }

@@ -85,7 +85,7 @@ impl Symptom {
         }
     }
 
-    /// The part of the manual that explains it.
+    /// The part of the manual that has a whole example of its cure.
     pub(crate) fn manual(&self) -> &'static str {
         match self {
             Self::StoredRefusal { .. } | Self::Unrouted | Self::Rerouted { .. } => {
@@ -97,6 +97,11 @@ impl Symptom {
             Self::StoredCredential | Self::LostCookie { .. } => {
                 "docs/guides/advice.md#logins-and-baskets"
             }
+            Self::BufferedStream | Self::LongStream => "docs/concepts/replay.md#streams",
+            Self::SlowResponse => "docs/guides/upstreams.md#timeouts",
+            Self::KeylessPayment => "docs/concepts/keys.md#require-a-key",
+            Self::NoReferences => "docs/guides/records.md#references",
+            Self::KeyCollision => "docs/guides/workers.md#one-key-for-several-jobs",
             _ => "docs/guides/advice.md#cures",
         }
     }

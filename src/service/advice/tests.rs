@@ -26,91 +26,82 @@ fn seen(policy: &Policy, symptom: Symptom, measure: u64) -> Ledger {
     ledger
 }
 
+/// The first `name = value` in the answer to a question.
+fn setting_of(remedy: &str) -> &str {
+    let (_, answer) = remedy.split_once("? If so, set ").expect(remedy);
+    [" in its ", " in the route's ", " in an ", " and "]
+        .iter()
+        .fold(answer, |text, end| text.split(end).next().unwrap())
+}
+
 #[test]
-fn lines_are_valid_and_end_their_advice() {
+fn each_question_spells_out_a_valid_setting_that_ends_its_advice() {
     let base = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'\n\
-        [[service]]\nname = 'shop'\npath = '/orders'\n\
-        [defaults]\nmoney = true\nstore = { 500 = 'unknown' }\n";
+        [defaults]\nmoney = true\n";
+    let misspelled = Symptom::MisspelledKey { header: "x-idempotency-key".to_owned() };
     for (symptom, measure, expected) in [
-        (LOCKED, 0, r#"store = { "500" = "unknown", "409" = "release" }"#),
+        (LOCKED, 0, r#"store = { "409" = "release" }"#),
+        (Symptom::Unrouted, 0, r#"store = { "404" = "release" }"#),
+        (
+            Symptom::Rerouted { status: 200, is_empty: true },
+            0,
+            r#"store = { release = { "" = "" } }"#,
+        ),
         (Symptom::BufferedStream, 0, "stream = true"),
         (Symptom::LongStream, 100_000, r#"max_execution = "150s""#),
-        (Symptom::SlowResponse, 40_100, "answer_within = \"60s\"\nmax_execution = \"120s\""),
+        (Symptom::SlowResponse, 40_100, r#"answer_within = "60s""#),
         (Symptom::LargeResponse, 120_000, r#"max_snapshot = "256KiB""#),
         (Symptom::LargeResponse, 1 << 20, r#"max_snapshot = "1MiB""#),
         (Symptom::JsonRpcId, 0, r#"profile = "json-rpc""#),
-        (Symptom::NoReferences, 0, "references = ["),
+        (Symptom::NoReferences, 0, r#"references = ["/FIELD"]"#),
         (Symptom::KeylessPayment, 0, "required = true"),
-        (Symptom::Unrouted, 0, r#"store = { "500" = "unknown", "404" = "release" }"#),
+        (misspelled, 0, r#"headers = ["idempotency-key", "NAME"]"#),
         (Symptom::UnlistedCredential { sent: Vec::new() }, 0, r#"tenant = "app""#),
     ] {
         let before = policy(base);
         let ledger = seen(&before, symptom, measure);
-        let lines = ledger.advice(&before).remove(0).entry.lines.unwrap();
-        assert!(lines.contains(expected) && lines.contains("service = \"shop\""), "{lines}");
-        assert!(ledger.advice(&policy(&format!("{base}{lines}"))).is_empty(), "{lines}");
+        let entry = ledger.advice(&before).remove(0).entry;
+        assert_eq!((setting_of(&entry.remedy), entry.lines), (expected, None));
+        assert!(entry.condition.contains(" See docs/"), "{}", entry.condition);
+
+        let setting = expected.replace("NAME", "X-Idempotency-Key");
+        let after = format!("{base}[[operation]]\nmatch = 'POST /orders/{{n}}/pay'\n{setting}");
+        assert!(ledger.advice(&policy(&after)).is_empty(), "{setting}");
     }
 }
 
 #[test]
-fn advice_never_guesses_which_cookie_holds_the_session() {
-    let lines = |credentials: &str, cookies: &str| {
-        let head = "[auth.passthrough]\ntenant = 'app'\n";
-        let policy = policy(&format!("{head}credentials = '{credentials}'"));
-        let site = &site(&policy, "/orders");
-        let subject = Subject { policy: &policy, settings: site.settings(&policy).unwrap(), site };
-        let headers = [(http::header::COOKIE, cookies.parse().unwrap())].into_iter().collect();
-        let sent = callers::likely_credentials(subject, &headers);
-        seen(&policy, Symptom::UnlistedCredential { sent }, 0).advice(&policy).remove(0).entry.lines
+fn lines_raise_a_listed_operation_only_as_far_as_the_limits() {
+    let lines = |settings: &str, millis| {
+        let policy =
+            policy(&format!("[[operation]]\nmatch = 'POST /orders/{{n}}/pay'\n{settings}"));
+        let entry = seen(&policy, Symptom::SlowResponse, millis).advice(&policy).remove(0).entry;
+        entry.lines.map(|lines| Vec::from_iter(lines.lines().skip(2)).join(", "))
     };
-
-    assert!(lines("rotating", "actor=1; csrftoken=2").unwrap().ends_with(r#""cookie:actor"]"#));
-    assert!(lines("rotating", "_fbp=1; _ga=1; actor=1").unwrap().ends_with(r#""cookie:actor"]"#));
-    assert!(lines("rotating", "_ga=1; AWSALB=1; csrftoken=2").unwrap().contains("tenant = "));
-    for cookies in ["seen=1; actor=1", "_trackerSession=1; actor=1"] {
-        assert!(lines("rotating", cookies).unwrap().ends_with(r#""header:cookie"]"#), "{cookies}");
-        assert_eq!(lines("stable", cookies), None);
-    }
+    let both = r#"answer_within = "35s", max_execution = "300s""#;
+    assert_eq!(lines("answer_within = '2s'", 2100).unwrap(), r#"answer_within = "10s""#);
+    assert_eq!(lines("", 3_600_000).unwrap(), both);
+    assert_eq!(lines("answer_within = '50s'", 60_000).unwrap(), r#"max_execution = "180s""#);
+    assert_eq!(lines("answer_within = '1m'\nmax_execution = '10m'", 600_000), None);
 }
 
 #[test]
-fn guests_and_cookies_are_combined_only_in_one_key_space() {
+fn guests_get_a_warning_where_a_tenant_alone_is_unsafe() {
     let forward = "[auth.forward]\ntenant = 'app'\nurl = '/me'\ncaller = 'json:/id'\n";
     let stable = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'stable'\n";
     let rotating = &stable.replace("stable", "rotating");
-    let guests = "[[operation]]\nmatch = 'POST /basket'\ntenant = 'app'\n";
-    for (parts, admits_guests, lists_cookie) in [
-        ([forward, ""], false, true),
-        ([forward, guests], false, false),
-        ([stable, ""], true, false),
-        ([stable, "from = ['cookie:session']"], false, false),
-        ([rotating, guests], true, true),
-        ([rotating, &format!("[defaults]\nisolate = 'credential'\n{guests}")], false, false),
+    for (parts, is_safe) in [
+        ([forward, ""], false),
+        ([stable, ""], true),
+        ([stable, "from = ['cookie:session']"], false),
+        ([rotating, ""], true),
+        ([rotating, "[defaults]\nisolate = 'credential'"], false),
     ] {
         let policy = policy(&parts.concat());
-        let has_lines = |sent| {
-            let ledger = seen(&policy, Symptom::UnlistedCredential { sent }, 0);
-            ledger.advice(&policy)[0].entry.lines.is_some()
-        };
-        let given = (has_lines(Vec::new()), has_lines(vec!["cookie:a".to_owned()]));
-        assert_eq!(given, (admits_guests, lists_cookie), "{parts:?}");
+        let ledger = seen(&policy, Symptom::UnlistedCredential { sent: Vec::new() }, 0);
+        let remedy = ledger.advice(&policy).remove(0).entry.remedy;
+        assert_eq!(!remedy.contains("not safe by itself"), is_safe, "{parts:?}");
     }
-}
-
-#[test]
-fn route_gets_no_tenant_line_while_its_callers_may_have_an_unlisted_credential() {
-    let head = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'\n";
-    let before = policy(head);
-    let mut ledger = seen(&before, Symptom::UnlistedCredential { sent: Vec::new() }, 0);
-    let session = Symptom::UnlistedCredential { sent: vec!["cookie:session".to_owned()] };
-    ledger.count((site(&before, "/orders/7/pay"), session), 0, NOW);
-
-    let admits_guests = |policy: &Policy| {
-        let mut lines = ledger.advice(policy).into_iter().filter_map(|it| it.entry.lines);
-        lines.any(|lines| lines.contains("[[operation]]"))
-    };
-    assert!(!admits_guests(&before));
-    assert!(admits_guests(&policy(&format!("{head}from = ['cookie:session']"))));
 }
 
 /// A node of 0.9.0 shares its counts during a rolling upgrade.
@@ -122,12 +113,10 @@ fn observation_of_an_older_peer_is_judged_by_todays_rules() {
     let mut ledger = Ledger::default();
     ledger.merge(&[(name.to_owned(), 1)].into(), true);
 
-    for (mode, has_lines) in [("stable", false), ("mixed", false), ("rotating", true)] {
-        let policy = policy(&format!("[auth.passthrough]\ntenant = 'a'\ncredentials = '{mode}'"));
-        let entry = ledger.advice(&policy).remove(0).entry;
-        assert!(entry.symptom.contains("cookie:AWSALB"), "{entry:?}");
-        assert_eq!(entry.lines.is_some(), has_lines, "{entry:?}");
-    }
+    let policy = policy("[auth.passthrough]\ntenant = 'a'\ncredentials = 'rotating'");
+    let entry = ledger.advice(&policy).remove(0).entry;
+    assert!(entry.symptom.contains("cookie:AWSALB"), "{entry:?}");
+    assert!(entry.lines.is_none() && !entry.remedy.contains("AWSALB"), "{entry:?}");
 }
 
 #[test]
@@ -211,26 +200,23 @@ fn reports_are_summed_and_unknown_symptoms_skipped() {
 }
 
 #[test]
-fn lines_for_one_setting_agree_so_that_none_undoes_another() {
+fn advice_grows_no_faster_than_the_processes_that_report() {
     let policy = policy("[auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'");
-    let sent = |name: &str| Symptom::UnlistedCredential { sent: vec![name.to_owned()] };
-    let misspelled = |name: &str| Symptom::MisspelledKey { header: name.to_owned() };
-    for (one, (path, other), expected) in [
-        (sent("cookie:sid"), ("/b", sent("header:x-token")), r#""cookie:sid", "header:x-token"]"#),
-        (misspelled("a-key"), ("/b", misspelled("b-key")), r#""a-key", "b-key"]"#),
-        (LOCKED, ("/orders/7/pay", Symptom::Unrouted), r#""404" = "release", "409" = "release""#),
-    ] {
-        let mut ledger = seen(&policy, one, 0);
-        ledger.count((site(&policy, path), other), 0, NOW);
-        let lines = ledger.advice(&policy).into_iter().map(|advice| advice.entry.lines.unwrap());
-        let [first, second] = &Vec::from_iter(lines)[..] else { panic!("two entries") };
-        assert!(first == second && first.contains(expected), "{first}\n{second}");
-    }
+    let bytes = |processes: usize| {
+        let mut sum = Ledger::default();
+        for number in 0..processes * ROUTES_PER_KIND {
+            let sent = Vec::from_iter((0..7).map(|nth| format!("header:x-key-{number:03}-{nth}")));
+            sum.merge(&seen(&policy, Symptom::UnlistedCredential { sent }, 0).to_values(), true);
+        }
+        let entries = sum.advice(&policy).into_iter().map(|advice| advice.entry);
+        serde_json::to_string(&Vec::from_iter(entries)).unwrap().len()
+    };
+    assert!(bytes(10) <= 5 * bytes(2));
 }
 
 #[test]
 fn route_for_guests_gets_advice_on_an_api_key_but_none_on_cookies() {
-    for (mode, has_line) in [("rotating", true), ("stable", false), ("mixed", false)] {
+    for mode in ["rotating", "stable", "mixed"] {
         let auth = format!("[auth.passthrough]\ntenant = 'a'\ncredentials = '{mode}'\n");
         let policy = policy(&(auth + "[defaults]\ntenant = 'a'"));
         let advice = |sent: &[&str]| {
@@ -241,8 +227,6 @@ fn route_for_guests_gets_advice_on_an_api_key_but_none_on_cookies() {
 
         let entry = advice(&["header:x-api-key", "header:cookie", "cookie:basket"]).unwrap().entry;
         assert!(entry.symptom.ends_with(r#"["header:x-api-key"]."#), "{entry:?}");
-        let line = entry.lines.map(|lines| lines.ends_with(r#"ion", "header:x-api-key"]"#));
-        assert_eq!(line, has_line.then_some(true));
     }
 }
 

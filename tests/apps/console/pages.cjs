@@ -118,7 +118,7 @@ run(async (signIn, [address]) => {
   await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
   await click(page, "Copy the lines");
   await see(page, "Copied");
-  assert.match(await page.evaluate(() => navigator.clipboard.readText()), /\nheaders = \[/);
+  assert.match(await page.evaluate(() => navigator.clipboard.readText()), /\nanswer_within = /);
   await follow(page, "Read in the manual");
   await check(page, "Declines and validation errors");
   await capture(page, "manual");

@@ -4,6 +4,7 @@ mod advice;
 mod advised_lines;
 mod api;
 mod findings;
+mod jobs;
 mod own_keys;
 mod recipes;
 mod report;

@@ -24,6 +24,10 @@ references = ["/note", "/long"]
 name = "<img src=x> refunds"
 match = "POST /refunds"
 mode = "shadow"
+
+[[operation]]
+match = "POST /slow"
+answer_within = "1s"
 "#;
 
 fn console_policy() -> String {
@@ -56,6 +60,7 @@ fn pages_are_accessible_work_by_keyboard_and_show_markup_as_text() {
         Order::new("usual").path("/orders?status=200").deliver(gateway).await;
         let misspelled = [("x-idempotency-key", "k")];
         http::send(gateway, Method::POST, "/typo", &misspelled, "").await.unwrap();
+        Order::new("slow").path("/slow?delay=1100").deliver(gateway).await;
         browser.run(&[cluster.api(0)]).await;
         for order in &orders {
             let expected = format!(r#"{{"id":12345678901234567891,"note":{note}}}"#);

@@ -1,22 +1,24 @@
-//! Turns advice into a unified diff against the policy file.
+//! Turns the timeouts that advice raises into a unified diff against the policy file.
 
 use std::fs;
 use std::path::{Component, Path};
 
+use protocol::Millis;
 use similar::{Algorithm, DiffTag, TextDiff, capture_diff_slices};
 use toml_edit::DocumentMut;
 
 use super::merge::merge;
 use crate::api::responses::AdviceView;
 use crate::cli::CliError;
-use crate::config::Policy;
+use crate::config::{OperationSettings, Policy};
+use crate::service::advice::timeouts::{ANSWER_WITHIN_MAX, MAX_EXECUTION_MAX, Raise};
 
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 pub(super) struct Patch {
     /// Empty if nothing changes.
     pub(super) diff: String,
-    /// The advice whose lines the user has to place, each with the reason.
+    /// The advice whose lines the policy cannot take, each with the reason.
     pub(super) left_out: Vec<String>,
 }
 
@@ -41,11 +43,12 @@ impl Patch {
         let mut policy = parsed.map_err(|error| error.message().to_owned())?;
         let unchanged = policy.to_string();
 
-        // Where two entries have one setting, the later one has the safer or the larger value.
+        let (before, _) = Policy::parse(file, text).map_err(|error| error.to_string())?;
         let mut left_out = Vec::new();
         for AdviceView { route, code, entry, .. } in advice {
-            let Some(lines) = &entry.lines else { continue };
-            match with_lines(file, &policy, lines) {
+            let raise = entry.lines.as_ref().and_then(|lines| Raise::parse(lines, &before));
+            let Some(raise) = raise else { continue };
+            match with_raise(file, &policy, &raise) {
                 Ok(changed) => policy = changed,
                 Err(reason) => left_out.push(format!("{code} on {route}, because {reason}")),
             }
@@ -55,7 +58,12 @@ impl Patch {
         if changed == unchanged {
             return Ok(Self { diff: String::new(), left_out });
         }
-        let changed = mark.to_owned() + &with_line_ends_of(text, &changed);
+        let changed = with_line_ends_of(text, &changed);
+        if !only_raises_timeouts(file, text, &changed) {
+            return Err("a diff would change more than timeouts, so raise them by hand".to_owned());
+        }
+
+        let changed = mark.to_owned() + &changed;
         let name = name_in_diff(file);
         let lines = TextDiff::from_lines(original, changed.as_str());
         let diff =
@@ -64,12 +72,9 @@ impl Patch {
     }
 }
 
-fn with_lines(file: &Path, policy: &DocumentMut, lines: &str) -> Result<DocumentMut, String> {
-    if lines.starts_with("--") {
-        return Err("they are no part of the policy".to_owned());
-    }
+fn with_raise(file: &Path, policy: &DocumentMut, raise: &Raise<'_>) -> Result<DocumentMut, String> {
     let mut changed = policy.clone();
-    merge(&mut changed, lines).ok_or("only you can choose their operation")?;
+    merge(&mut changed, raise).ok_or("their operation was not found")?;
 
     match Policy::parse(file, &changed.to_string()) {
         Ok(_) => Ok(changed),
@@ -78,6 +83,35 @@ fn with_lines(file: &Path, policy: &DocumentMut, lines: &str) -> Result<Document
             Err(format!("they would make the policy invalid: {cause}"))
         }
     }
+}
+
+/// Compares what the two texts mean, without trusting the code that has made one from the other.
+fn only_raises_timeouts(file: &Path, before: &str, after: &str) -> bool {
+    let (Ok((old, _)), Ok((new, _))) = (Policy::parse(file, before), Policy::parse(file, after))
+    else {
+        return false;
+    };
+    let may_become =
+        |old: Millis, new: Millis, max: Millis| new == old || (old < new && new <= max);
+    let is_raise = |(old, new): (&OperationSettings, &OperationSettings)| {
+        may_become(old.answer_within, new.answer_within, ANSWER_WITHIN_MAX)
+            && may_become(old.max_execution, new.max_execution, MAX_EXECUTION_MAX)
+    };
+
+    let rest = without_timeouts(before);
+    rest.is_some()
+        && rest == without_timeouts(after)
+        && old.listed().zip(new.listed()).all(is_raise)
+}
+
+/// Every setting of a policy but the timeouts of its listed operations.
+fn without_timeouts(text: &str) -> Option<toml::Table> {
+    let mut policy: toml::Table = text.parse().ok()?;
+    for operation in policy.get_mut("operation")?.as_array_mut()? {
+        let settings = operation.as_table_mut()?;
+        settings.retain(|name, _| !matches!(name, "answer_within" | "max_execution"));
+    }
+    Some(policy)
 }
 
 /// The editor writes line feeds only. A line that is unchanged must keep its end, or it would show

@@ -149,8 +149,8 @@ pub(in crate::cli) fn to_copy(entry: &Entry) -> String {
         String::from_iter(block.lines().map(|line| format!("      {}\n", printable(line))))
     };
     let commands = entry.commands.as_ref().map(|commands| {
-        let introduction = "Once that change is active, free the keys with an operator's token. \
-            Keep these commands, because a restart empties this report:";
+        let introduction = "Once the cause is cured, an operator can free the keys that never ran. \
+            Keep these commands, because this advice then ends:";
         paragraph(introduction) + &indented(commands)
     });
     entry.lines.iter().map(indented).chain(commands).collect()

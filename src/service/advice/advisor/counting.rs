@@ -9,7 +9,6 @@ use super::Advisor;
 use crate::config::Rotation;
 use crate::problem::Code;
 use crate::protocols::REPLAYED;
-use crate::protocols::effect::OUTCOME;
 use crate::service::advice::counts::Counts;
 use crate::service::advice::routes::Counter;
 use crate::service::advice::site::SiteRef;
@@ -113,17 +112,14 @@ impl Advisor {
             && head.headers.contains_key(SET_COOKIE)
             && self.sets_needed_cookie(&head.headers, sent);
 
-        // No rule can release an error that the API declares to be final.
-        let is_declared = head.headers.contains_key(OUTCOME);
-        let is_ordinary = refusal.is_none() && !(is_declared && status >= 400);
-        let is_bodiless = is_ordinary && !is_declared && body.is_none_or(responses::is_blank);
+        let is_rerouted = status < 400 && refusal.is_some();
 
         self.count(|counts| {
             counts.executions += 1;
             let Some(counts) = counts.status_mut(status) else { return };
             counts.stored += 1;
-            counts.ordinary += u64::from(is_ordinary);
-            counts.bodiless += u64::from(is_bodiless);
+            counts.ordinary += u64::from(!is_rerouted);
+            counts.bodiless += u64::from(is_rerouted);
             counts.with_new_cookie += u64::from(has_new_cookie);
             for name in responses::omitted(&self.settings, &head.headers) {
                 counts.omit(name.as_str());

@@ -1,4 +1,4 @@
-//! The gateways name what does not fit, and the lines that they print cure it.
+//! The gateways name what does not fit, and the settings that they ask about cure it.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -25,18 +25,18 @@ const LISTED: &str = "[[operation]]\nmatch = 'POST /tokens'\nmax_snapshot = '0B'
 const UNFIT: &str = "[[operation]]\nmatch = 'POST /slow'\nanswer_within = '2s'\n\
     [[operation]]\nmatch = 'POST /refunds'\nmoney = true\n";
 
-/// What [`send_misfits`] causes: each route, its code and a part of its lines.
+/// What [`send_misfits`] causes: each route, its code and the setting that its question leads to.
 const EXPECTED: [(&str, &str, &str); 10] = [
     ("POST /carts/{id}/order", "stored-refusal", r#"store = { "409" = "release" }"#),
     ("POST /chat", "buffered-stream", "stream = true"),
     ("POST /export", "large-response", r#"max_snapshot = "128KiB""#),
     ("POST /import", "large-request", "gateway.max_request_body=8KiB"),
     ("PUT /messages", "ignored-key", ""),
-    ("POST /refunds", "no-references", r#"references = ["/orderId"]"#),
+    ("POST /refunds", "no-references", r#"references = ["/FIELD"]"#),
     ("POST /rpc", "json-rpc-id", r#"profile = "json-rpc""#),
-    ("POST /service", "unlisted-credential", r#""cookie:sessionid", "header:x-api-key"]"#),
-    ("POST /slow", "slow-response", "max_execution = "),
-    ("POST /typo", "misspelled-key", r#"["idempotency-key", "x-idempotency-key"]"#),
+    ("POST /service", "unlisted-credential", r#""cookie:sessionid", "header:NAME"]"#),
+    ("POST /slow", "slow-response", r#"answer_within = "10s""#),
+    ("POST /typo", "misspelled-key", r#"headers = ["idempotency-key", "NAME"]"#),
 ];
 
 fn events(pause: Duration) -> Reply {
@@ -134,16 +134,18 @@ async fn advised_cluster(api: &Upstream, defaults: &str) -> (Cluster, Gateway) {
 
     let advice = listed(&cluster).await;
     assert_eq!(advice.len(), EXPECTED.len(), "{advice:#?}");
-    for (found, (route, code, lines)) in advice.iter().zip(EXPECTED) {
+    for (found, (route, code, setting)) in advice.iter().zip(EXPECTED) {
         assert!(found["route"] == route && found["code"] == code, "{found:#}");
-        assert!(found["lines"].as_str().unwrap_or_default().contains(lines), "{found:#}");
+        let (_, answer) = found["remedy"].as_str().unwrap().split_once("? If so, ").unwrap();
+        assert!(answer.contains(setting), "{found:#}");
+        assert_eq!(found["lines"].is_string(), code == "slow-response", "{found:#}");
         assert!(!found.to_string().contains("hunter2"), "{found:#}");
     }
     (cluster, other)
 }
 
 #[test]
-fn cluster_lists_advice_whose_lines_cure_it() {
+fn cluster_asks_questions_whose_settings_cure_the_routes() {
     run(async {
         let api = api().await;
         let (cluster, _other) = advised_cluster(&api, "").await;
@@ -151,9 +153,13 @@ fn cluster_lists_advice_whose_lines_cure_it() {
         assert!(printed.unwrap().contains("POST /chat: buffered-stream, seen 2 times"));
         cluster.logged(0, r#""operation":"POST /typo""#).await;
 
-        let advice = listed(&cluster).await;
-        let lines = advice.iter().filter_map(|advice| advice["lines"].as_str());
-        let tables = Vec::from_iter(lines.filter(|lines| lines.starts_with("[[operation]]")));
+        let has_other_cure =
+            |route| ["POST /import", "PUT /messages", "POST /service"].contains(&route);
+        let cured = EXPECTED.into_iter().filter(|(route, ..)| !has_other_cure(route));
+        let tables = Vec::from_iter(cured.map(|(route, _, setting)| {
+            let setting = setting.replace("NAME", "X-Idempotency-Key");
+            format!("[[operation]]\nmatch = '{route}'\n{setting}")
+        }));
         apply(&cluster, &with_admin(&first_policy(&[LISTED, &tables.join("\n")].concat()))).await;
         let left = EXPECTED.len() - tables.len();
         until("cured advice is gone", async || listed(&cluster).await.len() == left).await;
@@ -236,7 +242,8 @@ fn verify_sees_a_stream_as_its_client_does() {
         let (before, after) = tokio::join!(check(""), check("stream = true"));
 
         let found = line(&before, "advice buffered-stream", MISFIT);
-        assert!(found["cure"].as_str().unwrap().ends_with("stream = true"));
+        assert!(found["advice"].as_str().unwrap().contains("? If so, set stream = true"));
+        assert!(found["cure"].is_null());
         assert_eq!(found["failed"], true);
         assert!(after["passed"] == true && !after.to_string().contains(MISFIT), "{after:#}");
         assert!(line(&after, "retry", "ran once")["detail"].is_null());

@@ -1,12 +1,11 @@
-//! No line that the product advises runs a retry again, or gives a caller another's response.
+//! No line that `verify` advises runs a retry again, or gives a caller another's response.
 //!
-//! For each kind of authentication (`worlds`), the test causes every entry of the catalogue
-//! (`cases`), pastes the printed lines into the policy (`paste`), and applies it. It then counts
-//! the executions of retries whose cookies, signatures and other headers vary (`retries`). That
-//! includes the routes that an entry does not mention, because its lines can change those too.
+//! For each kind of authentication (`worlds`), the test causes every entry that has lines
+//! (`cases`), pastes them into the policy (`paste`), and applies it. It then counts the executions
+//! of retries whose cookies, signatures and other headers vary (`retries`). That includes the
+//! routes that an entry does not mention, because its lines can change those too.
 
 mod cases;
-mod jobs;
 mod paste;
 mod retries;
 mod shop;
@@ -22,26 +21,23 @@ use futures_util::{StreamExt, stream};
 use serde_json::Value;
 use tokio::sync::OnceCell;
 
-use self::cases::{Advice, Case, PROBED};
-use self::paste::{gateway_setting, paste};
+use self::cases::PROBED;
+use self::paste::paste;
 use self::retries::Retries;
 use self::shop::Shop;
 use self::worlds::World;
 use super::findings::verify;
 use super::with_admin;
-use crate::access::encryption::{ENCRYPTION, write_keys};
 use crate::configuration::namings::apply;
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::console::Admin;
-use crate::support::{run_within, until};
+use crate::support::run_within;
 
-/// The worlds mostly wait for their slow routes, so several run at once.
+/// The worlds mostly wait for their clusters, so several run at once.
 const WORLDS_AT_ONCE: usize = 5;
 
-/// Lines can lead to further advice, as when a login is admitted and then stored.
-const ROUNDS_MAX: usize = 6;
-
-const BODY_LIMIT: &str = "max_request_body = '4KiB'";
+/// Marks the place in the process file that an advised setting takes.
+const PLACEHOLDER: &str = "# advised";
 
 /// What the worlds have in common.
 #[derive(Default)]
@@ -78,32 +74,25 @@ fn advised_lines_keep_every_guarantee() {
 }
 
 async fn try_world(run: &Run, shop: &Shop, world: World) {
-    let traffic = async {
-        let trial = Trial { run, shop, world: &world, cluster: start(shop, &world).await };
-        let settings = trial.follow_advice().await;
-        (trial, settings)
-    };
     let key_header_cure = run.key_header_cure.get_or_init(|| cases::key_header_cure(shop));
     let arguments = cases::verify_arguments(&world);
     let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
     let report = verify(shop.address, &world.policy, "/orders", &arguments);
-    let ((mut trial, settings), report, key_header_cure) =
-        tokio::join!(traffic, report, key_header_cure);
+    let (cluster, report, key_header_cure) =
+        tokio::join!(start(shop, &world), report, key_header_cure);
 
+    let mut trial = Trial { run, shop, world: &world, cluster };
     trial.follow_verify(&report).await;
     let policy = paste(&world.policy, key_header_cure);
     trial.apply_and_retry("unread_key_header", &policy, &["/own"], world.shares_keys).await;
     run.applied.lock().unwrap().insert("unread_key_header");
-    trial.restart_with(settings).await;
+    trial.declare_proxy().await;
 }
 
 async fn start(shop: &Shop, world: &World) -> Cluster {
-    let gateway = format!("{BODY_LIMIT}\n{ENCRYPTION}");
+    let gateway = format!("{PLACEHOLDER}\n");
     let setup = Setup { gateway, shards: Some(1), ..Setup::single(with_admin(""), shop.address) };
-    let mut cluster = setup.prepare();
-    write_keys(&cluster, &["ab"]);
-    cluster.start(0, &[]);
-    cluster.ready().await;
+    let cluster = setup.start().await;
 
     Admin("ops", cluster.api(0)).features_active().await;
     apply(&cluster, &world.policy).await;
@@ -120,66 +109,15 @@ impl Trial<'_> {
         self.run.faults.lock().unwrap().extend(faults.into_iter().map(named));
     }
 
-    /// The gateway's advice, by route and code.
-    async fn advice(&self) -> BTreeMap<String, Value> {
-        let list = Admin("ops", self.cluster.api(0)).get("policy/advice").await;
-        let text = |advice: &Value, field: &str| advice[field].as_str().unwrap().to_owned();
-        let all = list["advice"].as_array().unwrap().iter();
-        all.map(|it| (format!("{} {}", text(it, "route"), text(it, "code")), it.clone())).collect()
-    }
-
-    /// Sends a case's request until the gateway has noticed what it must.
-    async fn cause(&self, case: &Case) {
-        until(&format!("{} shows in {}", case.name(), self.world.name), async || {
-            self.retries().cause(case).await;
-            case.advice == Advice::None
-                || case.needs_guests
-                || self.advice().await.contains_key(&case.name())
-        })
-        .await;
-    }
-
-    /// Pastes the gateway's advice until it has no more. Returns the settings for the process.
-    async fn follow_advice(&self) -> Vec<String> {
-        let cases = cases::of_traffic(self.world);
-        join_all(cases.iter().map(|case| self.cause(case))).await;
-
-        let mut policy = paste(&self.world.policy, "");
-        let mut seen = BTreeMap::new();
-        for round in 0.. {
-            assert!(round < ROUNDS_MAX, "the advice in {} never ends", self.world.name);
-            let before = policy.clone();
-            let mut paths = Vec::new();
-            for (name, advice) in self.advice().await {
-                if let Some(lines) = advice["lines"].as_str().filter(|it| !it.starts_with("--")) {
-                    policy = paste(&policy, lines);
-                    paths.extend(cases.iter().filter(|it| it.name() == name).map(|it| it.path));
-                }
-                seen.entry(name).or_insert(advice);
-            }
-            if policy == before {
-                break;
-            }
-            self.apply_and_retry("gateway's advice", &policy, &paths, self.world.shares_keys).await;
-        }
-
-        self.report("gateway's advice", self.retries().replayed_login().await);
-        for case in &cases {
-            self.report(&case.name(), case.check(seen.get(&case.name())));
-        }
-        let lines = seen.values().filter_map(|advice| advice["lines"].as_str());
-        lines.filter_map(gateway_setting).collect()
-    }
-
     /// Pastes each cure of the report into the world's own policy.
     async fn follow_verify(&self, report: &Value) {
         let mut cures = BTreeMap::<&str, Vec<&str>>::new();
         for line in report["scenarios"].as_array().unwrap() {
             let Some(cure) = line["cure"].as_str() else { continue };
             let advice = line["advice"].as_str().unwrap();
-            // Any other is the gateway's, which `verify` passes on.
             let entry = PROBED.iter().find(|(_, symptom)| advice.starts_with(symptom));
-            cures.entry(cure).or_default().extend(entry.map(|(name, _)| *name));
+            let (name, _) = entry.unwrap_or_else(|| panic!("this must be a question: {line}"));
+            cures.entry(cure).or_default().push(name);
         }
         assert!(!cures.is_empty(), "{}: {report:#}", self.world.name);
 
@@ -212,21 +150,18 @@ impl Trial<'_> {
         self.report(cause, join_all(on_paths).await.concat());
     }
 
-    /// Some lines are settings of the process.
-    async fn restart_with(&mut self, mut settings: Vec<String>) {
-        settings.push(cases::proxy_setting());
+    /// These lines are a setting of the process.
+    async fn declare_proxy(&mut self) {
+        let setting = cases::proxy_setting();
         let file = self.cluster.folder.path().join("1.toml");
         let text = fs::read_to_string(&file).unwrap();
-        fs::write(file, text.replace(BODY_LIMIT, &settings.join("\n"))).unwrap();
+        fs::write(file, text.replace(PLACEHOLDER, &setting)).unwrap();
 
         self.cluster.kill(0);
         self.cluster.start_under(None, 0, &[]);
         self.cluster.ready().await;
 
-        for path in ["/import", "/proxied"] {
-            let faults = self.retries().on(path, self.world.shares_keys).await;
-            self.report(&settings.join(", "), faults);
-        }
+        self.report(&setting, self.retries().on("/proxied", self.world.shares_keys).await);
         self.run.applied.lock().unwrap().insert("undeclared_proxy");
     }
 }

@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 
 use super::findings::{AS_LIVE, line, verify};
 use super::*;
-use crate::configuration::namings::apply;
 use crate::replication::standalone_gateways::Gateway;
 use crate::support::console::Admin;
 use crate::support::upstream::{Reply, Upstream, whole};
@@ -134,7 +133,7 @@ fn failures_stand_out_even_if_the_retry_reaches_another_gateway() {
             "! POST /basket 3 100% 1 1 unauthenticated (1) - set-cookie",
             "! POST /broken 2 100% 1 1 - 500 (1) -",
             "had the header x-payment-id",
-            r#""cookie:sessionid", "header:x-api-key"]"#,
+            r#"but had ["header:x-api-key"]"#,
             "Each retry of such a request runs again",
         ] {
             assert_eq!(words.matches(text).count(), 1, "{text}\n{printed}");
@@ -199,7 +198,7 @@ fn retry_that_runs_again_under_a_new_credential_stands_out() {
 }
 
 #[test]
-fn diff_and_commands_free_the_payments_that_a_proxy_has_left_stuck() {
+fn only_the_rows_that_a_user_marks_are_freed() {
     run(async {
         let api = Upstream::start().await;
         let is_routed = Arc::new(AtomicBool::new(false));
@@ -208,46 +207,62 @@ fn diff_and_commands_free_the_payments_that_a_proxy_has_left_stuck() {
             true => reply(201, &[], "{}"),
             false => reply(404, &[("content-type", "text/plain")], "404 page not found\n"),
         });
-        api.on("/refund", |_, _| reply(404, &[("content-type", "application/json")], "{}"));
-        let text = with_admin(&first_policy(OPERATIONS));
-        let cluster = Setup::single(text.clone(), api.address).start().await;
+        let cluster = cluster_for(&api, &first_policy(OPERATIONS)).await;
         Admin("ops", cluster.api(0)).features_active().await;
 
-        post(&cluster, "/refund", "refund", &[LIVE]).await;
-        for key in ["a", "b", "a", "b"] {
+        for key in ["stuck", "has-run", "stuck"] {
             assert_eq!(post(&cluster, "/pay", key, &[LIVE]).await.status, 404);
         }
         is_routed.store(true, Ordering::SeqCst);
         let report = report(&cluster).await;
         assert_eq!(attention(&report), ["POST /pay: replayed-error, stored-no-route"]);
 
-        // The lines may not be safe under another policy.
+        let commands = report["advice"][0]["commands"].as_str().unwrap();
+        shell(&cluster, &format!("{commands} || true")).await;
+        let marking = "sed -i '/stuck/s/^/forgotten/' stuck.csv\n#";
+        shell(&cluster, &commands.replace('#', marking)).await;
+        until("it is paid", async || post(&cluster, "/pay", "stuck", &[LIVE]).await.status == 201)
+            .await;
+        assert!(post(&cluster, "/pay", "has-run", &[LIVE]).await.is_replay());
+    });
+}
+
+#[test]
+fn diff_after_stray_requests_only_raises_a_timeout() {
+    run(async {
+        let api = Upstream::start().await;
+        api.on("/wp1", |_, _| {
+            reply(404, &[("content-type", "text/plain")], "404 page not found\n")
+        });
+        let slow = OPERATIONS.replace("references = []", "answer_within = '2s'");
+        let text = with_admin(&first_policy(&slow));
+        let cluster = Setup::single(text.clone(), api.address).start().await;
+
+        post(&cluster, "/wp1", "stray", &[LIVE]).await;
+        post(&cluster, "/7", "guest", &[]).await;
+        post(&cluster, "/pay?payment_number=1&delay=2100", "slow", &[LIVE]).await;
+        until("the slow response has come", async || {
+            report(&cluster).await.to_string().contains("slow-response")
+        })
+        .await;
+
+        // The advice is not about the operations of another policy.
         let file = cluster.folder.path().join("mine.toml");
         fs::write(&file, text.replace("\"rotating\"", "\"stable\"")).unwrap();
         let command = format!("policy advice mine.toml --api {}", cluster.api(0));
         assert!(cluster.cli(&command).await.unwrap_err().contains("auth.passthrough.credentials"));
 
+        fs::write(&file, first_policy(&slow)).unwrap();
+        assert!(cluster.cli(&command).await.unwrap().contains("- admin[\"ops\"].role"));
+
         let saved = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         fs::write(&file, &saved).unwrap();
-        assert!(cluster.cli(&command).await.unwrap().contains("+++ b/mine.toml"));
+        let printed = cluster.cli(&command).await.unwrap();
+        assert!(printed.contains("+++ b/mine.toml") && !printed.contains("warning"), "{printed}");
         assert_eq!(fs::read_to_string(&file).unwrap(), saved);
+
         shell(&cluster, "oncegate policy advice mine.toml --diff | git apply").await;
-        let patched = fs::read_to_string(&file).unwrap();
-        assert!(patched.contains("# these move money\r\n"), "{patched}");
-        apply(&cluster, patched.trim_start_matches('\u{feff}')).await;
-
-        shell(&cluster, report["advice"][0]["commands"].as_str().unwrap()).await;
-        for key in ["a", "b"] {
-            until("it is paid", async || post(&cluster, "/pay", key, &[LIVE]).await.status == 201)
-                .await;
-            assert!(post(&cluster, "/pay", key, &[LIVE]).await.is_replay());
-        }
-
-        // The handler's own 404 was neither forgotten nor released.
-        for key in ["refund", "new-refund", "new-refund"] {
-            post(&cluster, "/refund", key, &[LIVE]).await;
-            assert_eq!(api.executions(key), 1, "{key}");
-        }
+        assert_eq!(fs::read_to_string(&file).unwrap(), saved.replace("'2s'", "\"10s\""));
     });
 }
 

@@ -1,4 +1,4 @@
-// What happened to the requests of each route, and the cures for what failed.
+// What happened to the requests of each route, and what to check where they failed.
 
 import * as api from "../api.js";
 import { ago, badge, card, cells, copyableBlock, empty, facts } from "../components.js";
@@ -124,11 +124,11 @@ function adviceCard(entries) {
     facts({
       Symptom: symptoms.length === 1 && symptoms[0],
       "Cost to clients": distinct((entry) => entry.cost).join(" "),
-      Remedy: remedy,
-      Condition: condition,
+      Question: remedy,
+      Note: condition,
     }),
     distinct((entry) => entry.lines).map((lines) => copyableBlock(lines, "Copy the lines")),
-    commands.length > 0 && h("p", {}, "Once that change is active, free the keys:"),
+    commands.length > 0 && h("p", {}, "Once the cause is cured, free the keys that never ran:"),
     commands.map((text) => copyableBlock(text, "Copy the commands")),
   );
 }

@@ -1,83 +1,50 @@
+mod any_traffic;
+
+use http::Method;
+
 use super::*;
 use crate::service::advice::Entry;
-use crate::service::policy::difference;
 
-const FROM: &str = "[auth.passthrough]    # keep its other settings\n\
-    from = [\"header:authorization\", \"header:x-api-key\"]";
-const STORE: &str = "[[operation]]    # add to the one that you have\nmatch = \"POST /pay\"\n\
-    store = { \"500\" = \"unknown\", \"404\" = \"release\" }";
-const STREAM: &str = "[[operation]]\nmatch = \"POST /chat\"\nstream = true    # why";
-const HEADERS: &str = "[defaults]\nheaders = [\"idempotency-key\", \"x-key\"]";
-
-/// What every spelling below means after the lines above.
-const CURED: &str = r#"
-[auth.passthrough]
-tenant = "app"
-credentials = "rotating"
-from = ["header:Authorization", "header:x-api-key"]
-[defaults]
-headers = ["idempotency-key", "x-key"]
-[[operation]]
-match = "POST /refund"
-store = { 500 = "unknown" }
-[[operation]]
-match = "POST /pay"
-store = { 500 = "unknown", 404 = "release" }
-[[operation]]
-match = "POST /chat"
-stream = true
-"#;
+const SLOW: &str = "[[operation]]    # add to the one that you have\nmatch = \"POST /pay\"\n\
+    answer_within = \"35s\"\nmax_execution = \"120s\"";
+const LESS_SLOW: &str = "[[operation]]\nmatch = \"POST /pay\"\nmax_execution = \"90s\"";
 
 const TABLES: &str = r#"# one
-[auth.passthrough]    # two
-tenant = "app"
-credentials = "rotating"
-from = [
-    "header:Authorization",    # three
-]
-
-[[operation]]
-match = "POST /refund"
-store = { 500 = "unknown" }
-
-[[operation]]
-match = 'POST /pay'
-store = { "500" = "unknown" }    # four
-# five"#;
-
-const DOTTED: &str = r#"# one
-auth.passthrough.tenant = "app"    # two
-auth.passthrough.credentials = "rotating"
-auth.passthrough.from = ["header:Authorization"]    # three
-
-[[operation]]
-match = [
-    "POST /refund",    # four
-    "POST /pay",    # five
-]
-store.500 = "unknown"
-"#;
-
-const NESTED: &str = r#"# one
 [[operation]]    # two
-match = ["POST /pay", "POST /refund"]    # three
+match = 'POST /pay'
+max_execution = "1m"    # three
+
 [operation.store]
 500 = "unknown"    # four
 
-[auth]
-passthrough = { tenant = "app", credentials = "rotating", from = ["header:Authorization"] } # five
+[[operation.downstream]]
+idempotent = false
+# five"#;
+
+const DOTTED: &str = r#"# one
+defaults.max_execution = "1m"    # two
+
+[[operation]]
+match = [
+    "POST /refund",    # three
+    { match = "POST /pay", name = "pay" },    # four
+]
+store.500 = "unknown"    # five
 "#;
 
 const INLINE: &str = r#"# one
 operation = [
     { match = "POST /refund", store = { 500 = "unknown" } },    # two
-    { match = ["POST /pay"], store = { 500 = "unknown" } }    # three
-]
-defaults = { headers = ["idempotency-key"] }    # four
-auth = { passthrough.tenant = "app", passthrough.credentials = "rotating", passthrough.from = [
-    "header:Authorization"    # five
-] }
+    { match = ["POST /pay"], answer_within = "2s" }    # three
+]    # four
+# five
 "#;
+
+fn parsed(text: &str) -> Policy {
+    Policy::parse(Path::new("policy.toml"), text)
+        .unwrap_or_else(|error| panic!("{error}\n{text}"))
+        .0
+}
 
 fn patch(original: &str, all_lines: &[&str]) -> Patch {
     let advice = Vec::from_iter(all_lines.iter().map(|lines| AdviceView {
@@ -112,16 +79,17 @@ fn applied(original: &str, diff: &str) -> String {
 }
 
 #[test]
-fn diff_has_the_same_meaning_and_keeps_the_comments_of_every_spelling() {
-    for spelling in [TABLES, DOTTED, NESTED, INLINE] {
+fn diff_raises_the_timeouts_and_keeps_the_comments_of_every_spelling() {
+    for spelling in [TABLES, DOTTED, INLINE] {
         for original in [spelling.to_owned(), format!("\u{feff}{}", spelling.replace('\n', "\r\n"))]
         {
-            let Patch { diff, left_out } = patch(&original, &[FROM, STORE, STREAM, HEADERS]);
+            let Patch { diff, left_out } = patch(&original, &[SLOW, LESS_SLOW]);
             assert!(left_out.is_empty(), "{left_out:?}\n{original}");
 
             let changed = applied(&original, &diff);
-            let text = changed.trim_start_matches('\u{feff}');
-            assert_eq!(difference(CURED, text), [""; 0], "{changed}");
+            let policy = parsed(changed.trim_start_matches('\u{feff}'));
+            let pay = policy.matching(&Method::POST, "/pay").settings;
+            assert_eq!((pay.answer_within.get(), pay.max_execution.get()), (35_000, 120_000));
             for comment in ["# one", "# two", "# three", "# four", "# five"] {
                 assert_eq!(changed.matches(comment).count(), 1, "{comment}\n{changed}");
             }
@@ -129,30 +97,47 @@ fn diff_has_the_same_meaning_and_keeps_the_comments_of_every_spelling() {
             let is_windows = original.contains('\r');
             assert_eq!(changed.starts_with('\u{feff}'), is_windows);
             assert!(changed.split_inclusive('\n').all(|it| it.ends_with("\r\n") == is_windows));
-            assert_eq!(patch(&changed, &[FROM, STORE, STREAM, HEADERS]).diff, "");
+            assert_eq!(patch(&changed, &[SLOW, LESS_SLOW]).diff, "");
         }
     }
 }
 
 #[test]
 fn diff_changes_only_the_lines_that_it_must() {
-    let diff = patch(&format!("{TABLES}\n"), &[FROM, STORE]).diff;
+    let diff = patch(&format!("{TABLES}\n"), &[SLOW]).diff;
     let changes = Vec::from_iter(diff.lines().filter(|line| line.starts_with(['+', '-'])));
     let expected = [
         "--- a/policy.toml",
         "+++ b/policy.toml",
-        "+    \"header:x-api-key\",",
-        "-store = { \"500\" = \"unknown\" }    # four",
-        "+store = { \"500\" = \"unknown\", 404 = \"release\" }    # four",
+        "-max_execution = \"1m\"    # three",
+        "+max_execution = \"120s\"    # three",
+        "+answer_within = \"35s\"",
     ];
     assert_eq!(changes, expected);
 }
 
 #[test]
-fn lines_without_a_valid_place_are_named_and_left_out() {
-    let unplaced =
-        "# In an [[operation]] whose match takes no request from another:\n# stream = true";
-    let invalid = "[[operation]]\nmatch = 'POST /pay'\nmax_snapshot = '9GiB'";
-    let patch = patch(TABLES, &["--set gateway.max_request_body=2MiB", unplaced, invalid]);
-    assert_eq!((patch.diff.as_str(), patch.left_out.len()), ("", 3));
+fn timeout_that_the_policy_cannot_take_is_named_and_left_out() {
+    let policy = "[[operation]]\nmatch = 'POST /pay'\non_unknown = 'takeover'\n\
+        downstream = [{ idempotent = true, retention = '90s' }]\n";
+    let patch = patch(policy, &[SLOW]);
+    assert_eq!((patch.diff.as_str(), patch.left_out.len()), ("", 1));
+}
+
+#[test]
+fn comparison_accepts_nothing_but_a_raise_within_the_limits() {
+    let before = "[[operation]]\nmatch = 'POST /pay'\n";
+    for (added, is_accepted) in [
+        ("max_execution = '5m'\nanswer_within = '35s'", true),
+        ("max_execution = '301s'", false),
+        ("answer_within = '36s'", false),
+        ("answer_within = '29s'", false),
+        ("max_execution = '5m'\nstream = true", false),
+        ("[defaults]\nmax_execution = '2m'", false),
+        ("[[operation]]\nmatch = 'POST /other'", false),
+    ] {
+        let after = format!("{before}{added}");
+        let file = Path::new("policy.toml");
+        assert_eq!(only_raises_timeouts(file, before, &after), is_accepted, "{added}");
+    }
 }

@@ -12,6 +12,9 @@ pub(super) fn gateway_setting(lines: &str) -> Option<String> {
 pub(super) fn paste(policy: &str, lines: &str) -> String {
     let mut policy = parse(policy);
     let lines = parse(lines);
+    if policy["operation"].is_null() {
+        policy["operation"] = json!([]);
+    }
 
     for (mode, settings) in lines["auth"].as_object().into_iter().flatten() {
         set(&mut policy["auth"][mode], settings);

@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use http::Method;
 use serde_json::json;
 
-use super::cases::Case;
 use super::shop::Shop;
 use super::worlds::World;
 use crate::support::http::{HttpResponse, send};
@@ -25,16 +24,14 @@ pub(super) struct Retries<'a> {
 /// What a caller wants done once.
 #[derive(Clone)]
 struct Action<'a> {
-    method: Method,
     path: &'a str,
     key: String,
     caller: &'a str,
-    sends_key: bool,
 }
 
 impl<'a> Action<'a> {
     fn new(path: &'a str, caller: &'a str) -> Self {
-        Self { method: Method::POST, path, key: fresh_key(), caller, sends_key: true }
+        Self { path, key: fresh_key(), caller }
     }
 
     /// Its name at the API.
@@ -46,34 +43,17 @@ impl<'a> Action<'a> {
         match self.path {
             "/paypal" => "paypal-request-id",
             "/own" | "/v1/pay" => "x-own-key",
-            "/typo" => "x-idempotency-key",
             _ => "idempotency-key",
         }
     }
 
-    fn body(&self, call_id: u64) -> String {
-        let call = json!({ "id": call_id, "method": "pay", "params": { "order": self.key } });
-        match self.path {
-            "/batch" => json!([call]).to_string(),
-            "/import" => call.to_string() + &" ".repeat(5000),
-            _ => call.to_string(),
-        }
+    fn body(&self) -> String {
+        json!({ "params": { "order": self.key } }).to_string()
     }
 }
 
 fn one(name: &'static str, value: impl ToString) -> Headers {
     vec![(name, value.to_string())]
-}
-
-/// How a route refuses a request before it runs. After the advice, each must free the key.
-fn refusals(path: &str) -> &'static [&'static str] {
-    match path {
-        // The second is one that the policy has released all along.
-        "/locked" => &["locked", "busy"],
-        "/deployed" | "/vanished" => &["unrouted"],
-        "/regional" | "/replica" | "/silent" => &["read-only"],
-        _ => &[],
-    }
 }
 
 /// The headers that differ in each attempt. The first has no cookie of the load balancer yet.
@@ -91,15 +71,14 @@ fn varying(attempt: u64, session: Option<&str>) -> Headers {
 }
 
 impl Retries<'_> {
-    async fn post(&self, action: &Action<'_>, headers: &Headers, body: String) -> HttpResponse {
+    async fn post(&self, action: &Action<'_>, headers: &Headers) -> HttpResponse {
         let name = action.name();
         let mut all = Vec::from_iter(headers.iter().map(|(name, value)| (*name, value.as_str())));
-        all.extend(action.sends_key.then(|| (action.key_header(), action.key.as_str())));
+        all.push((action.key_header(), action.key.as_str()));
         all.push(("x-action", name.as_str()));
         all.push(("content-type", "application/json"));
         loop {
-            let method = action.method.clone();
-            let response = send(self.gateway, method, action.path, &all, body.clone()).await;
+            let response = send(self.gateway, Method::POST, action.path, &all, action.body()).await;
             // A busy cluster asks for a retry. The API's own 503 has no code.
             match response.unwrap() {
                 response if response.status == 503 && !response.code().is_empty() => {}
@@ -108,58 +87,21 @@ impl Retries<'_> {
         }
     }
 
-    /// Sends the requests that show a case's symptom.
-    pub(super) async fn cause(&self, case: &Case) {
-        let sends_key = case.code != "keyless-payment";
-        let action = Action { method: case.method(), sends_key, ..Action::new(case.path, "ann") };
-        let mut headers = match case.stranger {
-            Some(sent) => sent.iter().flat_map(|(name, value)| one(name, value)).collect(),
-            None => self.world.credential("ann", 0),
-        };
-        let mut body = action.body(1);
-        match case.path {
-            "/replica" | "/vanished" | "/silent" => {
-                self.post(&Action::new(case.path, "ann"), &headers, body.clone()).await;
-                headers.extend(one("x-manner", refusals(case.path)[0]));
-            }
-            "/locked" | "/deployed" | "/regional" => {
-                headers.extend(one("x-manner", refusals(case.path)[0]));
-            }
-            "/slow" | "/feed" => headers.extend(one("x-manner", "slow")),
-            // The gateway refuses these by their declared length.
-            "/resumed" | "/upload" => {
-                headers.extend(one("content-length", 1 << 30));
-                body.clear();
-            }
-            _ => {}
-        }
-
-        self.post(&action, &headers, body).await;
-        let (headers, call_id) = match case.code {
-            "json-rpc-id" => (headers, 2),
-            "lost-cookie" => (headers, 1),
-            "other-credential" => (self.world.credential("ann", 1), 1),
-            _ => return,
-        };
-        self.post(&action, &headers, action.body(call_id)).await;
-    }
-
     /// Sends an attempt with a user's token.
     async fn attempt(&self, action: &Action<'_>, attempt: u64) -> HttpResponse {
         // A natural key names its order in whichever workspace it arrives.
         let workspace = if action.path == "/invoices" { attempt } else { 0 };
-        let call_id = if action.path == "/rpc" { attempt + 1 } else { 1 };
         let headers = [
             self.world.credential(action.caller, attempt / 2),
             varying(attempt, None),
             one("x-workspace", workspace),
         ];
-        self.post(action, &headers.concat(), action.body(call_id)).await
+        self.post(action, &headers.concat()).await
     }
 
     /// Sends a browser's attempt, with the session of this user if any.
     async fn browse(&self, action: &Action<'_>, attempt: u64, user: Option<&str>) -> HttpResponse {
-        self.post(action, &varying(attempt, user), action.body(1)).await
+        self.post(action, &varying(attempt, user)).await
     }
 
     fn count(&self, action: &Action<'_>, who: &str, least: usize) -> Option<String> {
@@ -180,10 +122,6 @@ impl Retries<'_> {
 
     async fn as_program(&self, path: &str, is_shared: bool) -> Vec<String> {
         let action = Action::new(path, "ann");
-        for manner in refusals(path) {
-            let headers = [self.world.credential("ann", 0), one("x-manner", manner)];
-            self.post(&action, &headers.concat(), action.body(1)).await;
-        }
         for attempt in 0..3 {
             self.attempt(&action, attempt).await;
         }
@@ -223,9 +161,8 @@ impl Retries<'_> {
     /// A guest gains cookies between its attempts, and at last a session. It may get 401.
     async fn as_guest(&self, path: &str) -> Option<String> {
         let action = Action::new(path, "a guest");
-        if matches!(path, "/basket" | "/login") {
-            // Elsewhere, a request without any header would only cause more advice.
-            self.post(&action, &Vec::new(), action.body(1)).await;
+        if path == "/basket" {
+            self.post(&action, &Vec::new()).await;
         }
         for (attempt, user) in [(0, None), (1, None), (2, Some("ann"))] {
             self.browse(&action, attempt, user).await;
@@ -240,13 +177,5 @@ impl Retries<'_> {
         change.await;
         self.attempt(&action, 0).await;
         self.count(&action, "a request from before the change", 1)
-    }
-
-    /// Once all advice is followed, no login's token may come from a record.
-    pub(super) async fn replayed_login(&self) -> Option<String> {
-        let action = Action::new("/login", "a guest");
-        self.post(&action, &Vec::new(), action.body(1)).await;
-        let retry = self.post(&action, &Vec::new(), action.body(1)).await;
-        retry.text().contains(&action.name()).then(|| "a login's token was replayed".to_owned())
     }
 }

@@ -1,22 +1,16 @@
 //! An API that counts the executions of each `X-Action`, and names that action in its response.
-//!
-//! A route's path decides how it answers, and `X-Manner` makes one attempt slow or refused.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
 use http::StatusCode;
 use http::request::Parts;
 use serde_json::json;
@@ -76,34 +70,15 @@ async fn describe_caller(head: Parts) -> Response {
 }
 
 async fn execute(State(shop): State<Shop>, head: Parts, _body: Bytes) -> Response {
-    let manner = header(&head, "x-manner").unwrap_or_default();
     if head.headers.values().any(|value| value == "revoked") {
         return StatusCode::FORBIDDEN.into_response();
-    } else if manner == "locked" {
-        return (StatusCode::CONFLICT, [("retry-after", "1")]).into_response();
-    } else if manner == "unrouted" {
-        return (StatusCode::NOT_FOUND, "404 page not found\n").into_response();
-    } else if manner == "read-only" {
-        let status = if head.uri == "/regional" { StatusCode::CONFLICT } else { StatusCode::OK };
-        return (status, [("fly-replay", "region=ams")]).into_response();
-    } else if manner == "busy" {
-        return Json(json!({ "status": "RETRY" })).into_response();
     }
 
     let action = header(&head, "x-action").unwrap_or_default();
     *shop.executions.lock().unwrap().entry(action.to_owned()).or_default() += 1;
 
     let receipt = json!({ "id": 1, "result": action });
-    let pause = Duration::from_millis(if manner == "slow" { 2200 } else { 0 });
     match head.uri.path() {
-        "/chat" | "/feed" => events(format!("data: {receipt}\n\n"), pause),
-        "/export" | "/v1/7" => (receipt.to_string() + &" ".repeat(70_000)).into_response(),
-        "/archive" => " ".repeat(1_100_000).into_response(),
-        "/limited" => ([("retry-after", "1")], Json(receipt)).into_response(),
-        "/login" => ([("cache-control", "no-store")], Json(receipt)).into_response(),
-        "/signin" => ([("set-cookie", "visit=1")], Json(receipt)).into_response(),
-        "/vanished" => (StatusCode::NOT_FOUND, Json(receipt)).into_response(),
-        "/silent" => StatusCode::OK.into_response(),
         "/proxied" => StatusCode::SERVICE_UNAVAILABLE.into_response(),
         "/own" => {
             let name = header(&head, "x-own-key").map_or_else(fresh_key, str::to_owned);
@@ -113,18 +88,6 @@ async fn execute(State(shop): State<Shop>, head: Parts, _body: Bytes) -> Respons
             }
             Json(receipt).into_response()
         }
-        _ => {
-            tokio::time::sleep(pause).await;
-            Json(receipt).into_response()
-        }
+        _ => Json(receipt).into_response(),
     }
-}
-
-fn events(event: String, pause: Duration) -> Response {
-    let parts = [(Duration::ZERO, event.clone()), (pause, event)];
-    let events = stream::iter(parts).then(async |(pause, event)| {
-        tokio::time::sleep(pause).await;
-        Ok::<_, Infallible>(event)
-    });
-    ([("content-type", "text/event-stream")], Body::from_stream(events)).into_response()
 }

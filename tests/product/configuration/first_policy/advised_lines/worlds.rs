@@ -10,36 +10,6 @@ use crate::support::policy::digest;
 use crate::support::repetitions;
 use crate::support::signer::Key;
 
-/// Routes that some symptoms need.
-const MISFITS: &str = "
-[[operation]]
-match = 'POST /locked'
-store = { release = { '/status' = 'RETRY' } }
-[[operation]]
-match = 'POST /slow'
-answer_within = '2s'
-[[operation]]
-match = 'POST /feed'
-stream = true
-lease = '2s'
-max_execution = '2s'
-[[operation]]
-match = 'POST /refunds'
-money = true
-[[operation]]
-match = 'POST /donations'
-money = true
-references = []
-[[operation]]
-match = 'POST /batch'
-profile = 'json-rpc'
-[[operation]]
-match = 'POST /resumed'
-on_unknown = 'resume'
-journal = 'always'
-resume_for = '1h'
-";
-
 /// Routes whose settings a careless line would undo.
 const CROWD: &str = "
 [[operation]]
@@ -153,7 +123,7 @@ impl World {
         Self {
             name: format!("{name}{suffix}"),
             kind,
-            policy: with_admin(&[&auth, rest, MISFITS].concat()),
+            policy: with_admin(&[&auth, rest].concat()),
             is_crowded,
             has_sessions,
             shares_keys: matches!(kind, Kind::Jwt | Kind::ApiKeys),

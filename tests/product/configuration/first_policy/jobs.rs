@@ -1,9 +1,8 @@
-//! The lines for two jobs that have one key.
+//! The advice for two jobs that have one key.
 
 use serde_json::json;
 
-use super::paste::paste;
-use crate::configuration::first_policy::{LIVE, first_policy, post, start, with_admin};
+use super::{LIVE, block, first_policy, post, start, with_admin};
 use crate::configuration::namings::{apply, call};
 use crate::support::cluster::Cluster;
 use crate::support::console::Admin;
@@ -42,8 +41,10 @@ fn job_gets_keys_of_its_own_and_requests_keep_theirs() {
         assert_eq!(route["refusals"], json!({ "operation-mismatch": 1 }));
         assert_eq!(report["routes"][1]["usual_status"], 200);
         assert_eq!(advice["code"], "key-collision");
+        assert!(advice["lines"].is_null(), "{advice:#}");
 
-        apply(&cluster, &paste(&with_admin(&text), advice["lines"].as_str().unwrap())).await;
+        let example = block(include_str!("../../../../docs/guides/workers.md"), "/jobs/ship");
+        apply(&cluster, &with_admin(&(text + example))).await;
         assert_eq!(admin.get("policy/advice").await["advice"], json!([]));
         for (operation, key, status) in [
             ("ship", "order-0", 200),
