@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import Any, ParamSpec, Self, TypeVar, Unpack
 
-from . import _background
+from . import _background, _transactions
 from ._batcher import ITEMS_MAX, Batcher
 from ._failures import consume
 from ._grant import Grant, as_current
@@ -18,6 +18,7 @@ from ._journal.core.finish import Declared
 from ._journal.hosts.context import slot_of
 from ._keys import Key
 from ._protocol import Lease, Protocol
+from ._running import current_owner
 from ._transport import HttpTransport, Transport
 from .journal._api import declaration
 
@@ -42,6 +43,7 @@ class AsyncClient:
             raise ValueError("timeout and request_timeout must be positive")
         self._transport: Transport = HttpTransport(endpoints, api_key, ssl_context)
         self._protocol = Protocol(self._transport.send, timeout, request_timeout)
+        _transactions.listen()
 
     async def run(
         self,
@@ -136,7 +138,7 @@ class AsyncClient:
 
     async def aclose(self) -> None:
         """Like `Client.close`."""
-        await asyncio.wrap_future(_background.submit(self._close()))
+        await asyncio.wrap_future(_background.submit(self._close(current_owner())))
 
     async def __aenter__(self) -> Self:
         return self
@@ -147,8 +149,8 @@ class AsyncClient:
     def _batching(self) -> Protocol:
         return replace(self._protocol, send=Batcher(self._transport).send)
 
-    async def _close(self) -> None:
-        await self._protocol.drain()
+    async def _close(self, closer: object) -> None:
+        await self._protocol.drain(closer)
         self._protocol.recovery.get().cancel()
         await self._transport.aclose()
 
@@ -179,9 +181,9 @@ async def _run(job: Job, work: Callable[[Grant], Awaitable[T]]) -> Outcome[T] | 
         if not isinstance(lease, Lease):
             return job.replay(lease)
         try:
-            with slot_of(lease.grant).active():
+            with job.working(lease):
                 pending = work(lease.grant)
-                result = await pending if inspect.isawaitable(pending) else pending
+                result = job.convert(await pending if inspect.isawaitable(pending) else pending)
         except Exception as error:
             await slot_of(lease.grant).finish(Declared(job.status(error)))
             report = job.fail(lease, error)

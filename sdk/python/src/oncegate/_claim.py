@@ -14,6 +14,7 @@ from ._grant import now
 from ._json import encode
 from ._protocol import Lease, Protocol, proof
 from ._recovery import log
+from ._running import current_owner
 
 
 class Claim:
@@ -38,6 +39,8 @@ class Claim:
         # The request of an attempt that may have been granted unnoticed.
         self._unanswered: bytes | None = None
         self._lease: Lease | None = None
+        self._owner = current_owner()
+        self._end: asyncio.Future[None] | None = None
 
     def acquire(self) -> Future[Lease | JsonObject]:
         """Get a lease, or the response that makes work unnecessary. Releases an earlier lease."""
@@ -78,6 +81,8 @@ class Claim:
 
     async def _acquire(self) -> Lease | JsonObject:
         self._task, deadline = asyncio.current_task(), now() + self._protocol.timeout
+        if not (self._end or self._is_closed):
+            self._end = self._protocol.running.get().add(self._owner)
         try:
             while True:
                 self._abandon()
@@ -122,6 +127,8 @@ class Claim:
             return error.problem | expired, now()
 
     def _close(self) -> None:
+        if self._end:
+            self._end.cancel()
         if self._unanswered and self._task:
             # Aborting the call could hide its grant, so the task abandons it afterwards.
             self._protocol.recovery.get().watch(self._key, self._task)

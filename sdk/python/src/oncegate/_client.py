@@ -15,6 +15,7 @@ from ._grant import Grant, as_current
 from ._job import Outcome, RunOptions, with_serializer
 from ._keys import Key
 from ._runner import Runner, Termination
+from ._running import current_owner
 
 
 class Client:
@@ -61,6 +62,9 @@ class Client:
         An exception from `work` propagates. It leaves the outcome unknown, unless it is a
         `NothingSent` or `FinalError`, or is listed in `release_on` or `final_on`. Other failures
         raise a subclass of `OncegateError`.
+
+        The work must be over when it returns. A result such as a generator or an unfinished future
+        raises `TypeError`, and leaves the outcome unknown.
         """
         return self.execute(operation, key, payload, work, **options).value
 
@@ -149,8 +153,9 @@ class Client:
         return decorate
 
     def close(self) -> None:
-        """Wait briefly for unused claims to be released, and close the connections."""
-        _background.submit(self._client._close()).result()
+        """Wait briefly for running work and the release of unused claims, and disconnect."""
+        if _background.is_started():
+            _background.submit(self._client._close(current_owner())).result()
 
     def __enter__(self) -> Self:
         return self

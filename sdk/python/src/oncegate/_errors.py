@@ -1,6 +1,6 @@
 """Exceptions, and their mapping from the server's problem codes."""
 
-from typing import Any
+from typing import Any, TypeGuard
 
 JsonObject = dict[str, Any]
 
@@ -10,6 +10,7 @@ class NothingSent(Exception):
 
     # Set when it leaves `run`: it says nothing about the work of an enclosing `run`.
     _consumed = False
+    _oncegate_meaning = "nothing-sent"
 
 
 class FinalError(Exception):
@@ -24,6 +25,7 @@ class FinalError(Exception):
     replayed = False
     """Whether an earlier call ran the work."""
     _consumed = False
+    _oncegate_meaning = "final"
 
     def __init__(self, message: str = "", data: Any = None, *, type: str | None = None) -> None:
         super().__init__(message)
@@ -32,6 +34,38 @@ class FinalError(Exception):
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()
         cls.type = vars(cls).get("type", cls.__name__)
+
+
+def meaning_of(kind: type) -> object:
+    """A process can have several copies of this package, each with classes of its own.
+
+    Copies before 0.11.0 lack the attribute, so their errors are ordinary ones.
+    """
+    return getattr(kind, "_oncegate_meaning", None)
+
+
+def is_nothing_sent(error: object) -> TypeGuard[NothingSent]:
+    return meaning_of(type(error)) == "nothing-sent"
+
+
+def is_final_error(error: object) -> TypeGuard[FinalError]:
+    return is_final_class(type(error))
+
+
+def is_final_class(kind: type) -> TypeGuard[type[FinalError]]:
+    return meaning_of(kind) == "final"
+
+
+def final_bases() -> list[type[FinalError]]:
+    """The `FinalError` of each copy, and last this one's."""
+    others = [kind for kind in Exception.__subclasses__() if kind is not FinalError]
+    return [*filter(is_final_class, others), FinalError]
+
+
+class UnfinishedWork(TypeError):
+    """The work returned more work. No rule for errors may release or complete its key."""
+
+    _oncegate_meaning = "unknown"
 
 
 class OncegateError(Exception):

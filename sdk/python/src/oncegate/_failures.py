@@ -2,11 +2,20 @@
 
 import base64
 import json
+import traceback
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Literal
 
-from ._errors import FinalError, JsonObject, NothingSent
+from ._errors import (
+    FinalError,
+    JsonObject,
+    final_bases,
+    is_final_class,
+    is_final_error,
+    is_nothing_sent,
+    meaning_of,
+)
 from ._json import encode, json_form
 from ._redaction import Redaction
 
@@ -26,11 +35,15 @@ class Policy:
 
     def classify(self, error: BaseException) -> Literal["release", "final", "unknown"]:
         """The most specific class that has a rule decides."""
-        is_own = not getattr(error, "_consumed", False)
+        if meaning_of(type(error)) == "unknown":
+            return "unknown"
+        is_own = not is_consumed(error)
         for kind in type(error).__mro__:
-            if kind in self._released or (kind is NothingSent and is_own):
+            is_base = kind.__bases__ == (Exception,)
+            meaning = meaning_of(kind) if is_base and is_own else None
+            if kind in self._released or meaning == "nothing-sent":
                 return "release"
-            if kind in self._final or (kind is FinalError and is_own):
+            if kind in self._final or meaning == "final":
                 return "final"
         return "unknown"
 
@@ -43,7 +56,7 @@ class Policy:
                 generic.replayed = True
             case _:
                 raise ValueError("not a stored error")
-        named = [it for it in family([FinalError, *self._final]) if type_name(it) == name]
+        named = [it for it in family([*final_bases(), *self._final]) if type_name(it) == name]
         exact = [it for it in named if qualified(it) == stored.get("class")]
         if exact or len(set(named)) == 1:
             with suppress(Exception):
@@ -61,12 +74,12 @@ def responses(error: BaseException, is_required: bool) -> list[JsonObject]:
     attributes = redaction.attributes(vars(error))
     args = redaction.arguments()
     message = redaction.message(message, args)
-    if isinstance(error, FinalError):
+    if is_final_error(error):
         details = {"data": _or_none(error.data)}
         details["attributes"] = {k: v for k, v in attributes.items() if not hasattr(FinalError, k)}
     else:
         details = {"data": attributes}
-    name = str(error.type) if isinstance(error, FinalError) else type(error).__name__
+    name = str(error.type) if is_final_error(error) else type(error).__name__
     short = {"type": name, "message": message[:_SHORT_MESSAGE], "data": None}
     short["class"] = qualified(type(error))
     whole = short | details | {"message": message, "args": args if None not in args else None}
@@ -77,8 +90,22 @@ def responses(error: BaseException, is_required: bool) -> list[JsonObject]:
 def consume(results: Iterable[object]) -> None:
     """Keep each error from also deciding the key of an enclosing `run`."""
     for result in results:
-        if isinstance(result, NothingSent | FinalError):
+        if is_nothing_sent(result) or is_final_error(result):
             result._consumed = True
+
+
+def is_consumed(error: BaseException) -> bool:
+    """Whether the error has left a `run` of any copy of this package."""
+    if getattr(error, "_consumed", False):
+        return True
+
+    # A copy before 0.11.0 does not mark another copy's errors, but its frames are in the traceback.
+    for frame, _ in traceback.walk_tb(error.__traceback__):
+        names = frame.f_globals
+        is_run = str(names.get("__name__")).endswith(("._runner", "._async_client"))
+        if is_run and {"Job", "Lease"} <= names.keys() and not hasattr(names["Job"], "convert"):
+            return True
+    return False
 
 
 def _instantiate(kind: type[Exception], stored: JsonObject, generic: FinalError) -> Exception:
@@ -86,7 +113,7 @@ def _instantiate(kind: type[Exception], stored: JsonObject, generic: FinalError)
     args = [stored["message"]] if stored.get("args") is None else stored["args"]
     error = kind.__new__(kind, *args)
     error.args = tuple(args)
-    if isinstance(error, FinalError):
+    if is_final_error(error):
         vars(error).update(stored.get("attributes", {}) | vars(generic))
     else:
         vars(error).update(generic.data or {})
@@ -109,7 +136,7 @@ def family(classes: Iterable[type[Exception]]) -> Iterator[type[Exception]]:
 
 
 def type_name(kind: type[Exception]) -> str:
-    return kind.type if issubclass(kind, FinalError) else kind.__name__
+    return kind.type if is_final_class(kind) else kind.__name__
 
 
 def qualified(kind: type) -> str:

@@ -2,10 +2,11 @@
 
 import base64
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
+from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, Generic, Literal, TypedDict, TypeVar
+from typing import Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
 
 from . import _failures
 from ._background import submit
@@ -17,6 +18,7 @@ from ._errors import (
     NotReplayableError,
     OncegateError,
     SerializationError,
+    UnfinishedWork,
 )
 from ._journal.core.errors import JournalError
 from ._journal.core.finish import FINAL_ERROR
@@ -27,6 +29,8 @@ from ._keys import Key, spellings
 from ._protocol import Lease, Protocol
 from ._recovery import log
 from ._serializer import Inferred, Serializer
+from ._transactions import watching_transactions
+from ._unfinished import find_unfinished, is_generator_function
 from .journal import AsyncJournal, Journal
 
 T = TypeVar("T")
@@ -60,6 +64,14 @@ class Outcome(Generic[T_co]):
     replayed: bool
 
 
+class Converted(NamedTuple):
+    """What to store for a result, and what the caller gets then."""
+
+    completions: list[JsonObject]
+    result: object
+    outcome: Outcome[Any] | Exception
+
+
 def with_serializer(options: RunOptions, work: Callable[..., object]) -> RunOptions:
     return {"serializer": Inferred(work), **options}
 
@@ -83,6 +95,10 @@ class Job(Claim):
         self._serializer: Serializer = terms.pop("serializer")
         if not all(hasattr(self._serializer, method) for method in ("encode", "decode")):
             raise TypeError("a serializer needs the methods encode and decode")
+        # The application's own serializer may drain a generator.
+        serializer = self._serializer
+        if isinstance(serializer, Inferred) and is_generator_function(serializer.function):
+            raise TypeError("calling a generator function runs none of its work; return a list")
         self._policy = _failures.Policy(terms.pop("release_on", ()), terms.pop("final_on", ()))
         first, *self._other_keys = spellings(key)
         name = {"operation": operation, "key": first, "sub_account": terms.pop("sub_account", None)}
@@ -92,22 +108,40 @@ class Job(Claim):
         """The status with which a journal's attempt ends. A final error is an outcome."""
         return FINAL_ERROR if self._policy.classify(error) == "final" else 500
 
-    def complete(self, lease: Lease, result: object) -> Future[Outcome[Any] | Exception]:
+    @contextmanager
+    def working(self, lease: Lease) -> Iterator[None]:
+        """Surrounds the work and the conversion of its result, which may drain an iterator."""
+        with watching_transactions(self._name["operation"]), slot_of(lease.grant).active():
+            yield
+
+    def convert(self, result: object) -> Converted:
+        """Raise `UnfinishedWork` if the result shows that the work has not happened."""
+        encoded = result
+        try:
+            encoded = self._serializer.encode(result)
+            stored = json_form(encoded)
+        except Exception as error:
+            # Only now is the result searched, so whatever can be stored is accepted.
+            if kind := find_unfinished(encoded):
+                raise UnfinishedWork(
+                    f"the work returned unfinished work ({kind}), so its outcome is unknown; "
+                    "finish that inside the work, and return its results"
+                ) from error
+            return Converted([], result, _unusable(result, error))
+
+        completions = [{"json": json_form(stored)}]  # `decode` may change its argument.
+        try:
+            # The first caller gets the same value as a replay.
+            decoded = self._serializer.decode(stored)
+        except Exception as error:
+            return Converted(completions, result, _unusable(result, error))
+        return Converted(completions, decoded, Outcome(decoded, replayed=False))
+
+    def complete(self, lease: Lease, converted: Converted) -> Future[Outcome[Any] | Exception]:
         """Complete the key, without the result if that cannot be stored."""
         if attempt := _unfinished(lease):
             return submit(_report_unknown(lease, _reason(attempt)))
-        completions: list[JsonObject] = []
-        outcome: Outcome[Any] | Exception
-        try:
-            stored = json_form(self._serializer.encode(result))
-            completions.append({"json": json_form(stored)})  # `decode` may change its argument.
-            # The first caller gets the same value as a replay.
-            result = self._serializer.decode(stored)
-            outcome = Outcome(result, replayed=False)
-        except Exception as error:
-            outcome = SerializationError(f"the work ran, but its result is unusable: {error}")
-            outcome.result, outcome.__cause__ = result, error
-        return submit(_store(lease, completions, result, outcome))
+        return submit(_store(lease, converted.completions, converted.result, converted.outcome))
 
     def fail(self, lease: Lease, error: BaseException) -> Future[Any]:
         """Report an exception from the work. The future has the exception to raise."""
@@ -152,6 +186,13 @@ class Job(Claim):
     async def _release_after(self, error: BaseException) -> BaseException:
         await self._release()
         return error
+
+
+def _unusable(result: object, cause: Exception) -> SerializationError:
+    error = SerializationError(f"the work ran, but its result is unusable: {cause}")
+    error.result = result
+    error.__cause__ = cause
+    return error
 
 
 def _marker(lease: Lease) -> JsonObject:

@@ -10,6 +10,7 @@ from ._errors import JsonObject, OncegateError, UnavailableError, from_problem
 from ._grant import Grant, now
 from ._json import encode
 from ._recovery import Recovery, log
+from ._running import Running
 from ._transport import Reply
 
 # No operation stores a larger body.
@@ -26,6 +27,7 @@ class Protocol:
     request_timeout: float
     prefix: str = ""
     recovery: PerProcess[Recovery] = field(default_factory=lambda: PerProcess(Recovery))
+    running: PerProcess[Running] = field(default_factory=lambda: PerProcess(Running))
 
     async def call(
         self,
@@ -59,10 +61,13 @@ class Protocol:
             await asyncio.sleep(wait)
             backoff = min(2 * backoff, 1)
 
-    async def drain(self) -> None:
-        """Give unused claims a last chance to be released."""
+    async def drain(self, closer: object = None) -> None:
+        """Give unused claims a last chance to be released. A closer also waits for running work."""
+        deadline = now() + 2 * self.request_timeout
+        if closer is not None:
+            await self.running.get().wait(closer, deadline)
         try:
-            await self.recovery.get().wait(None, now() + 2 * self.request_timeout)
+            await self.recovery.get().wait(None, deadline)
         except UnavailableError as error:
             log.warning("keys may become indeterminate: %s", error)
 
@@ -89,7 +94,12 @@ class Lease:
         self.renewal = asyncio.create_task(self._renew())
 
     async def report(self, path: str, outcome: JsonObject) -> JsonObject:
-        return (await self._protocol.call(path, encode(self.proof | outcome)))[0]
+        # A report outlasts its claim if the caller is cancelled.
+        end = self._protocol.running.get().add()
+        try:
+            return (await self._protocol.call(path, encode(self.proof | outcome)))[0]
+        finally:
+            end.cancel()
 
     async def _renew(self) -> None:
         # Older servers report only the remaining lease.

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
-from ._errors import FinalError, JsonObject
+from ._errors import JsonObject, is_final_error
 from ._recovery import log
 
 # Every client has this rule.
@@ -101,7 +101,7 @@ class Redaction:
     def attributes(self, given: Mapping[str, object]) -> JsonObject:
         """A dropped attribute becomes empty, so that code which reads it still runs."""
         spared = {name for library in self._libraries for name in _BODIES.get(library, ())}
-        if isinstance(self._error, FinalError):
+        if is_final_error(self._error):
             spared.add("data")
 
         copies: JsonObject = {}

@@ -9,8 +9,9 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
 from typing import Any, Self, TypeVar
 
+from . import _green
 from ._background import submit
-from ._errors import JsonObject
+from ._errors import JsonObject, UnfinishedWork
 from ._grant import Grant
 from ._job import Job, Outcome, RunOptions
 from ._journal.core.finish import Declared
@@ -83,6 +84,7 @@ class Runner:
     def run(
         self, items: Sequence[tuple[Key, object]], operation: str, options: RunOptions
     ) -> list[Outcome[Any] | Exception]:
+        _green.require_supported()
         declared = blocking_declaration(options.get("journal"))
         try:
             for index, (key, payload) in enumerate(items):
@@ -122,11 +124,12 @@ class Runner:
 
     def _execute(self, job: Job, lease: Lease, payload: object) -> object:
         try:
-            with slot_of(lease.grant).active():
-                result = self._termination.interruptible(self._work, lease.grant, payload)
-            if inspect.iscoroutine(result):
-                result.close()
-                raise TypeError("the work returned a coroutine; use AsyncClient")
+            with job.working(lease):
+                returned = self._termination.interruptible(self._work, lease.grant, payload)
+                if inspect.iscoroutine(returned):
+                    returned.close()
+                    raise UnfinishedWork("the work returned a coroutine; use AsyncClient")
+                result = job.convert(returned)
         except BaseException as error:
             slot_of(lease.grant).finish_blocking(Declared(job.status(error)))
             self._reports.append(report := job.fail(lease, error))

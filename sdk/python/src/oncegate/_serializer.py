@@ -63,7 +63,7 @@ class Inferred:
     """Restores a function's return type where it can, and otherwise keeps the JSON form."""
 
     def __init__(self, function: Callable[..., object]) -> None:
-        self._function = function
+        self.function = function
 
     def encode(self, result: object) -> object:
         return result
@@ -71,7 +71,7 @@ class Inferred:
     def restore(self, stored: Any) -> object:
         """Like `decode`, but raises if the value does not fit."""
         try:
-            hint = _return_type(self._function)
+            hint = _return_type(self.function)
             return _restore(stored, hint, is_strict=False) if _exceeds_json(hint) else stored
         except NameError:
             # The annotation names a local class, or one that only a type checker imports.

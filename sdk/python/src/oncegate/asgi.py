@@ -6,6 +6,7 @@ import inspect
 import sys
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
+from concurrent.futures import Future
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -15,7 +16,8 @@ from uuid import UUID
 from ._async_client import AsyncClient
 from ._background import submit
 from ._claim import Claim
-from ._errors import JsonObject, NothingSent, OncegateError, UnavailableError
+from ._errors import JsonObject, OncegateError, UnavailableError, is_nothing_sent
+from ._failures import is_consumed
 from ._grant import as_current
 from ._journal.core.admission import Admission, Refusal
 from ._journal.core.routes import Routes
@@ -88,12 +90,17 @@ class JournalMiddleware:
 async def _call_marking(
     app: App, scope: Scope, receive: Receive, send: Send, has_error_page: bool = True
 ) -> None:
-    slot, has_begun = slot_of(scope), False
+    slot = slot_of(scope)
+    first_status: int | None = None
 
     async def mark(message: Message) -> None:
-        nonlocal has_begun
+        nonlocal first_status
         if message["type"] == "http.response.start":
-            has_begun, headers = True, list(message.get("headers", []))
+            headers = list(message.get("headers", []))
+            if first_status:
+                # A timeout layer replaces a response that had begun, so the handler has run.
+                headers.append((b"idempotency-outcome", b"unknown"))
+            first_status = first_status or message["status"]
             if marker := await slot.finish(AsgiResponse({**message, "headers": headers})):
                 headers = [it for it in headers if it[0].lower() != _JOURNAL]
                 headers.append((_JOURNAL, marker.encode()))
@@ -104,9 +111,11 @@ async def _call_marking(
     try:
         with tracking(), slot.active():
             await _call_until_commit(app, scope, receive, mark)
-    except Exception:
+    except Exception as error:
+        if has_error_page and first_status and slot.is_recorded:  # The gateway has the response.
+            _log_late_failure(_name_of(scope), first_status, error)
         # An outer layer's error page would have no marker. The exception still reaches its log.
-        if (has_error_page or slot.is_misdirected) and slot.needs_marker and not has_begun:
+        if (has_error_page or slot.is_misdirected) and slot.needs_marker and not first_status:
             page = _message([(b"content-type", b"text/plain")], b"Internal Server Error")
             await _respond(mark, page | {"status": 500})
         if not slot.is_misdirected:
@@ -252,17 +261,23 @@ def _routing(scope: Scope, path: str) -> dict[str, str]:
 
 
 class _Execution:
-    """Runs the application under a grant and withholds its response until that is durable."""
+    """Runs the application under a grant and withholds its response until that is durable.
+
+    A timeout layer inside can cancel the sending of a response, and send its own instead. The first
+    whole response is the outcome, so a task that such a layer cannot cancel delivers it.
+    """
 
     def __init__(self, claim: Claim, lease: Lease, receive: Receive, send: Send) -> None:
         self._claim, self._lease = claim, lease
         self._client_receive, self._client_send = receive, send
         self._start: Message = {}
         self._body = bytearray()
+        self._delivery: asyncio.Task[None] | None = None
         self._reported = asyncio.Event()
         self._forwarding = False
 
     async def run(self, app: App, scope: Scope, request: Message) -> None:
+        name = _name_of(scope)
         added = dict(_to_bytes(self._lease.body["headers"]))
         scope["headers"] = [*(it for it in scope["headers"] if it[0] not in added), *added.items()]
         # These extensions would send a response without passing its bytes through here.
@@ -270,16 +285,27 @@ class _Execution:
         scope["extensions"] = {k: v for k, v in extensions if not k.startswith("http.response.")}
         try:
             await _call(app, scope, _starting_with(request, self._receive), self._send, self)
+        except Exception as error:
+            if self._delivery and self._start:
+                _log_late_failure(name, self._start["status"], error)
+            raise
         finally:
-            if not self._reported.is_set():
-                await self._report(None)
+            await self._finish()
 
-    async def release(self) -> None:
+    def release(self) -> None:
         """Release the key and say so, unless the response is already reported."""
-        if not self._reported.is_set():
-            self._reported.set()
-            await asyncio.wrap_future(self._claim.release())
-            await _respond(self._client_send, _NOTHING_SENT)
+        if not self._delivery:
+            self._start = {}
+            self._delivery = asyncio.create_task(self._deliver_release(self._claim.release()))
+
+    async def _finish(self) -> None:
+        delivery = self._delivery
+        if not delivery:
+            marker = await slot_of(self._lease.grant).finish(AsgiResponse(None))
+            outcome: JsonObject = {"response": None} | ({"journal": marker} if marker else {})
+            delivery = self._delivery or self._report(outcome, {})
+        if not delivery.done():
+            await delivery  # A cancellation from outside ends the delivery, but not the report.
 
     async def _receive(self) -> Message:
         # A client that disconnects must not cancel the execution.
@@ -287,25 +313,29 @@ class _Execution:
         return await self._client_receive()
 
     async def _send(self, message: Message) -> None:
-        if self._reported.is_set():
+        is_start = message["type"] == "http.response.start"
+        if self._delivery:
+            await asyncio.wait([self._delivery])
+            self._forwarding &= not is_start
             if self._forwarding:
                 await self._client_send(message)
-        elif message["type"] == "http.response.start":
+        elif is_start:
             self._start = message
+            self._body.clear()
         elif message["type"] == "http.response.body":
             self._body += message.get("body", b"")
             if not message.get("more_body") or len(self._body) > BODY_MAX:
                 response = _message(self._start.get("headers", []), self._body)
-                await self._report(response | {"status": self._start["status"]})
-                await self._send({**message, "body": bytes(self._body)})
+                outcome = {"response": response | {"status": self._start["status"]}}
+                await asyncio.shield(self._report(outcome, {**message, "body": bytes(self._body)}))
 
-    async def _report(self, response: JsonObject | None) -> None:
-        outcome: JsonObject = {"response": response}
-        slot = slot_of(self._lease.grant)
-        if response is None and (marker := await slot.finish(AsgiResponse(None))):
-            outcome["journal"] = marker
+    def _report(self, outcome: JsonObject, body: Message) -> asyncio.Task[None]:
+        completion = submit(self._lease.report("/complete", outcome))
+        self._delivery = asyncio.create_task(self._deliver(completion, body))
+        return self._delivery
+
+    async def _deliver(self, completion: Future[JsonObject], body: Message) -> None:
         try:
-            completion = submit(self._lease.report("/complete", outcome))
             decision = await asyncio.wrap_future(completion)
         except OncegateError as error:
             decision = {"response": _failure(error, 504, "outcome-unknown", "unknown")}
@@ -314,6 +344,31 @@ class _Execution:
             return await _respond(self._client_send, decision["response"])
         self._forwarding = True
         await self._client_send({**self._start, "headers": _to_bytes(decision["headers"])})
+        await self._client_send(body)
+
+    async def _deliver_release(self, release: Future[None]) -> None:
+        await asyncio.wrap_future(release)
+        self._reported.set()
+        await _respond(self._client_send, _NOTHING_SENT)
+
+
+def _name_of(scope: Scope) -> str:
+    """Only the server knows a key that the policy takes from another place."""
+    route = f"{scope['method']} {scope['path']!r}"
+    keys = [value for name, value in _to_text(scope["headers"]) if name.endswith("idempotency-key")]
+    return f"{route} with the key {keys[0]!r}" if keys else route
+
+
+def _log_late_failure(request: str, status: int, error: Exception) -> None:
+    if status < 500:  # Otherwise, the response is the error's own page.
+        log.error(
+            "%s raised %s after its %d response, which that does not undo; if a commit has "
+            "failed, repair its rows, and commit before responding, as with "
+            "Depends(scope='function') in FastAPI",
+            request,
+            type(error).__name__,
+            status,
+        )
 
 
 async def _call(
@@ -339,11 +394,11 @@ async def _call(
 
     try:
         await _call_marking(app, scope, receive, watch, has_error_page=not execution)
-    except NothingSent as error:
+    except Exception as error:
         if _is_unsent(error, scope):
             error_page.clear()
             if execution:
-                await execution.release()
+                execution.release()
             elif not has_begun:
                 await _respond(send, _NOTHING_SENT)
         raise
@@ -354,7 +409,7 @@ async def _call(
 
 def _is_unsent(error: BaseException | None, scope: Scope) -> bool:
     # With a journal, an earlier step or attempt may have had an effect.
-    return isinstance(error, NothingSent) and not (error._consumed or slot_of(scope).is_recorded)
+    return is_nothing_sent(error) and not (is_consumed(error) or slot_of(scope).is_recorded)
 
 
 def _message(headers: Headers, body: bytes | bytearray) -> JsonObject:

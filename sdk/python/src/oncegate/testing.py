@@ -10,6 +10,7 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
+from . import _transactions
 from ._async_client import AsyncClient
 from ._client import Client
 from ._errors import JsonObject
@@ -30,6 +31,7 @@ class AsyncInMemoryClient(AsyncClient):
     def __init__(self) -> None:
         self._transport = _Records()
         self._protocol = Protocol(self._transport.send, timeout=30, request_timeout=4)
+        _transactions.listen()
 
 
 class InMemoryClient(Client):

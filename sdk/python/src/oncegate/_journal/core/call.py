@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from ..._errors import NothingSent
+from ..._errors import is_nothing_sent
+from ..._failures import is_consumed
 from ..._recovery import log
 from ..._serializer import Inferred, Serializer
 from . import writes
@@ -129,11 +130,10 @@ class Work:
         mark = await self.parent.writes.mark(self._scope) if self.parent else None
         try:
             result = await (self._invoke() if self.kind == "call_once" else self._invoke(key))
-        except NothingSent as error:
-            if self._store and self.kind == "call_once" and not error._consumed:
-                await self._store.withdraw(self.name)
-            raise
         except Exception as error:
+            is_unsent = is_nothing_sent(error) and not is_consumed(error)
+            if self._store and self.kind == "call_once" and is_unsent:
+                await self._store.withdraw(self.name)
             if not self._is_final(error):
                 raise
             await self._warn_of_writes(mark, may_query=False)

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Protocol, cast
 
-from ..._errors import FinalError, NothingSent
-from ..._failures import ExceptionTypes, classes_of, family, qualified
+from ..._errors import FinalError, is_final_error, is_nothing_sent, meaning_of
+from ..._failures import ExceptionTypes, classes_of, family, is_consumed, qualified
 from ..._recovery import log
 from .errors import JournalError
 from .values import has_tags
@@ -36,9 +36,11 @@ class Rule:
         self.is_given = bool(self.classes or self.predicate)
 
     def covers(self, error: Exception) -> bool:
-        if isinstance(error, NothingSent | JournalError):
+        if is_nothing_sent(error) or isinstance(error, JournalError):
             return False
-        if isinstance(error, FinalError) and not error._consumed:
+        if meaning_of(type(error)) == "unknown":
+            return False
+        if is_final_error(error) and not is_consumed(error):
             return True
         if not self.predicate:
             return isinstance(error, self.classes)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from ..._errors import NothingSent
+from ..._errors import is_nothing_sent
 from ..._failures import consume
 from ..._recovery import log
 from .admin import Step, is_effect, is_open
@@ -157,7 +157,7 @@ class Progress:
                 was_blocked = isinstance(self.failure, BlockedError)
                 if self.failure is None or (isinstance(error, BlockedError) and not was_blocked):
                     self.failure, self._failed_step = error, step
-            if isinstance(error, NothingSent) and len(self._visited) > 1:
+            if is_nothing_sent(error) and len(self._visited) > 1:
                 consume([error])  # Earlier steps had effects, so the key must not be released.
             raise
 

@@ -96,7 +96,7 @@ def _causes(error: BaseException, handled: BaseException | None) -> Iterator[Bas
             pending += [cause.__cause__, *cause.args, *vars(cause).values()]
             # `raise FinalError(...) from None` declares that the work has resolved its context.
             # A cancelled call stays open even then, because its request may still be in flight.
-            is_resolved = isinstance(cause, _errors.FinalError) and cause.__suppress_context__
+            is_resolved = _errors.is_final_error(cause) and cause.__suppress_context__
             if not is_resolved or isinstance(cause.__context__, asyncio.CancelledError):
                 pending.append(cause.__context__)
             pending += cause.exceptions if isinstance(cause, BaseExceptionGroup) else ()

@@ -3,7 +3,7 @@
 import re
 from contextlib import suppress
 
-from ..._errors import FinalError
+from ..._errors import is_final_class
 from ..core.host import Answer
 
 HTTP_CLIENTS = frozenset({"httpx", "httpcore", "requests", "urllib3", "aiohttp", "http", "urllib"})
@@ -20,7 +20,7 @@ def timed_out(error: BaseException | type) -> Answer:
         return Answer.YES
     if isinstance(error, BaseException) and _has_missed_deadline(error):
         return Answer.YES
-    if issubclass(kind, FinalError):  # The application has declared its outcome.
+    if is_final_class(kind):  # The application has declared its outcome.
         return Answer.NO
 
     # An application may give such a name to an error of its own, too.

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any, cast
 
-from ..._errors import FinalError, JsonObject
+from ..._errors import FinalError, JsonObject, is_final_error
 from ..._failures import family, qualified, type_name
 from ..._json import json_form, simplify
 from ..._redaction import Redaction
@@ -39,7 +39,7 @@ class ErrorCopier:
     def reveal(self, error: Exception) -> Exception | None:
         copy = self.decode(_encode(error, is_required=False, is_stored=False))
         # A stand-in has the fields in its `data`, which a worker around the step would store.
-        is_stand_in = isinstance(copy, FinalError) and not isinstance(error, FinalError)
+        is_stand_in = is_final_error(copy) and not is_final_error(error)
         return None if is_stand_in else copy
 
     def flaw(self, error: Exception, copy: Exception) -> str | None:
@@ -98,7 +98,7 @@ def _instantiate(kind: type[Exception], stored: JsonObject) -> Exception:
     args = [stored["message"]] if args is None else args
     error = kind.__new__(kind, *args)
     BaseException.__init__(error, *args)
-    if isinstance(error, FinalError):
+    if is_final_error(error):
         data = stored.get("attributes", {}) | {"type": stored["type"], "data": data}
     for name, value in (data if isinstance(data, dict) else {}).items():
         if isinstance(value, list):
@@ -120,9 +120,9 @@ def _instantiate(kind: type[Exception], stored: JsonObject) -> Exception:
 def _encode(error: Exception, is_required: bool, is_stored: bool = True) -> str:
     """An error that is too large loses its largest values."""
     stored = _describe(error, (), is_required, is_stored)
-    attributes = stored["attributes" if isinstance(error, FinalError) else "data"]
+    attributes = stored["attributes" if is_final_error(error) else "data"]
     places = [(attributes, name) for name in attributes]
-    optional = ["args", "cause", "diagnostics", "state", *["data"] * isinstance(error, FinalError)]
+    optional = ["args", "cause", "diagnostics", "state", *["data"] * is_final_error(error)]
     places += [(stored, name) for name in optional if name in stored]
     places.sort(key=lambda place: len(to_text(place[0][place[1]], HOST)))
     while len(text := to_text(stored, HOST)) > MAX_TEXT:
@@ -156,7 +156,7 @@ def _describe(
     }
     if state:
         stored["state"] = state
-    if isinstance(error, FinalError):
+    if is_final_error(error):
         own = {name: it for name, it in attributes.items() if not hasattr(FinalError, name)}
         data = form(error.data)
         stored |= {"type": str(error.type)[:MAX_MESSAGE], "data": data, "attributes": own}

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator
 from enum import Enum
 
-from ..._errors import FinalError
+from ..._errors import is_final_error
 from ..._redaction import is_private
 
 # This reaches `error.orig.diag.constraint_name`, and ends a cycle.
@@ -27,7 +27,7 @@ def differences(original: object, copy: object, depth: int = 0) -> Iterator[str]
             if name in own or isinstance(value, str | int | float | list | dict):
                 yield name
         elif type(copied) is not type(value):
-            is_explicit = isinstance(original, FinalError) and name == "data"
+            is_explicit = is_final_error(original) and name == "data"
             if not (is_explicit or _reads_alike(value, copied)):
                 yield name
         elif depth < _MAX_DEPTH and isinstance(value, Exception):

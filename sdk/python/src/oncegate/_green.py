@@ -1,0 +1,82 @@
+"""Keeps the client's event loop out of the thread that runs the application's green threads.
+
+After a monkey patch, `threading.Thread` makes a green thread. Python knows one running loop for
+each real thread, so the whole application would seem to be asynchronous, and Django would refuse
+every query. Under gevent, the loop therefore gets a real thread. eventlet's locks, such as those of
+the logging handlers, cannot be shared with one.
+"""
+
+import asyncio
+import os
+import sys
+from collections.abc import Callable
+from importlib import import_module
+
+from ._errors import OncegateError
+
+Action = Callable[[], object]
+
+
+def uses_gevent() -> bool:
+    monkey = sys.modules.get("gevent.monkey")
+    return bool(monkey and monkey.is_module_patched("threading"))
+
+
+def start_in_real_thread() -> asyncio.AbstractEventLoop:
+    """The thread creates the loop, because gevent ties a selector and its sockets to their hub."""
+    original = import_module("gevent.monkey").get_original
+    created = original("queue", "SimpleQueue")()
+
+    def run() -> None:
+        try:
+            loop = asyncio.new_event_loop()
+        except Exception as error:
+            created.put(error)
+            return
+        created.put(loop)
+        loop.run_forever()
+        loop.close()
+
+    original("_thread", "start_new_thread")(run, ())
+    result: asyncio.AbstractEventLoop | Exception = created.get()
+    if isinstance(result, Exception):
+        raise result
+    return result
+
+
+def messenger() -> Callable[[Action], None]:
+    """Return a function with which another thread can run one action in this one."""
+    gevent = import_module("gevent")
+    actions: list[Action] = []
+    # This is gevent's way to wake a thread. Until then, it also keeps the hub from exiting.
+    watcher = gevent.get_hub().loop.async_()
+
+    def receive() -> None:
+        watcher.close()
+        gevent.spawn(actions.pop())
+
+    def send(action: Action) -> None:
+        actions.append(action)
+        watcher.send()
+
+    watcher.start(receive)
+    return send
+
+
+def require_supported() -> None:
+    """Raise if starting the event loop would break the application's queries."""
+    patcher = sys.modules.get("eventlet.patcher")
+    if patcher and patcher.is_monkey_patched("thread") and _django_refuses_loops():
+        raise OncegateError(
+            "under eventlet, Django would refuse every query while this client runs; use gevent"
+        )
+
+
+def _django_refuses_loops() -> bool:
+    if "django.conf" not in sys.modules or os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE"):
+        return False
+    settings = import_module("django.conf").settings
+    if not settings.configured:
+        return False
+    engines = {database.get("ENGINE") for database in settings.DATABASES.values()}
+    return bool(engines - {None, "django.db.backends.dummy"})
