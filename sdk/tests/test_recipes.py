@@ -2,8 +2,11 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
+import time
+import tomllib
 from collections import Counter
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -170,6 +173,37 @@ def test_batch_consumer_drains_on_sigterm(env, provider, key):
         assert consumer.wait(TIMEOUT) == 0
     assert (provider.calls[PAID], store.xpending("transfers", "workers")["pending"]) == (10, 0)
     assert not store.xlen("transfers:dead")
+
+
+def test_batch_consumer_passes_failing_transfers(env, provider, key, monkeypatch):
+    """Each batch of failures outlasts the delay of a redelivery, so one is always due."""
+
+    def respond(request, body):
+        amount = json.loads(body)["amount"]
+        if amount != CRASHED:
+            return Provider.respond(provider, request, body)
+        time.sleep(0.11)
+        return 503, [], ""
+
+    monkeypatch.setattr(provider, "respond", respond)
+    store = redis.Redis.from_url(env["REDIS_URL"])
+    for number, amount in enumerate([CRASHED] * 10 + [LIMITED] + [PAID] * 5):
+        store.xadd("transfers", {"body": json.dumps({"id": f"{key}-{number}", "amount": amount})})
+
+    with running(sys.executable, "batch_consumer.py", cwd=QUEUES, env=env):
+        wait_for(lambda: provider.calls == {LIMITED: 2, PAID: 5})
+
+
+@pytest.mark.parametrize(
+    "path",
+    ["docs/journal/queues.md", "docs/guides/workers.md", "sdk/examples/queue-worker/policy.toml"],
+)
+def test_policy_of_a_recipe_outlasts_its_broker(path):
+    text = (HERE.parents[1] / path).read_text()
+    policies = re.findall("```toml\n(.*?)```", text, re.DOTALL) or [text]
+    operations = [it for policy in policies for it in tomllib.loads(policy)["operation"]]
+    [paying] = [it for it in operations if it["name"] in ("transfers", "payouts")]
+    assert paying["money"] and int(paying["retention"].removesuffix("d")) >= 30
 
 
 def test_operator_passes_a_stuck_message(

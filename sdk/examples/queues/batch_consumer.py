@@ -5,6 +5,7 @@ import os
 import signal
 import socket
 import threading
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Any, Literal
@@ -57,6 +58,19 @@ def decide(result: object) -> Action:
     return "redeliver"
 
 
+def batches(queue: Any, consumer: str) -> Iterator[list[tuple[str, dict[str, str]]]]:
+    """Redeliveries take turns with new messages, so that failing transfers hold up no others."""
+    cursor = "0-0"
+    while True:
+        # Without the cursor, the oldest failures would fill every batch.
+        cursor, entries, *_ = queue.xautoclaim(
+            STREAM, GROUP, consumer, REDELIVERY_MS, cursor, BATCH_SIZE
+        )
+        yield entries
+        new = queue.xreadgroup(GROUP, consumer, {STREAM: ">"}, BATCH_SIZE, REDELIVERY_MS)
+        yield new[0][1] if new else []
+
+
 def main() -> None:
     queue: Any = redis.Redis.from_url(os.environ["REDIS_URL"], decode_responses=True, protocol=2)
     consumer = f"{socket.gethostname()}-{os.getpid()}"
@@ -66,11 +80,9 @@ def main() -> None:
     # The batch that is running finishes and is acknowledged before the process exits.
     stopping = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stopping.set())
+    source = batches(queue, consumer)
     while not stopping.is_set():
-        entries = queue.xautoclaim(STREAM, GROUP, consumer, REDELIVERY_MS, count=BATCH_SIZE)[1]
-        if not entries:
-            new = queue.xreadgroup(GROUP, consumer, {STREAM: ">"}, BATCH_SIZE, REDELIVERY_MS)
-            entries = new[0][1] if new else []
+        entries = next(source)
         actions = process([fields.get("body", "") for _, fields in entries])
         for (entry_id, fields), action in zip(entries, actions, strict=True):
             if action == "dead-letter":
