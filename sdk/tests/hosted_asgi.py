@@ -51,7 +51,7 @@ def answering_timeouts(app, limited):
 
 
 app = FastAPI(lifespan=lifespan)
-for path in ("/pay", "/money"):
+for path in ("/pay", "/money", "/cautious"):
     app.post(path)(pay)
 if layer := os.environ.get("LAYER"):
     app.add_middleware({"fail_after": fail_after, "wait_for": wait_for}[layer])

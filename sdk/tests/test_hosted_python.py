@@ -85,9 +85,11 @@ def test_celery_prefork_pays_once(start_host, tmp_path):
 
 @on_demand
 @pytest.mark.parametrize("layer", ["fail_after", "wait_for"])
-def test_timeout_around_a_thread_needs_money(start_host, layer):
+def test_timeout_around_a_thread_needs_a_line_of_policy(start_host, layer):
     host = start_host(UVICORN, cwd=HERE, path="/money", env={"LAYER": layer})
     assert host.retry() == host.another_body() == host.shutdown() == PAID_ONCE
+    assert host.timeout(has_layer=True) == LEFT_UNKNOWN
+    host.path = "/cautious"
     assert host.timeout(has_layer=True) == LEFT_UNKNOWN
 
     # The default policy takes the layer's 503 for the handler's own, as the manual warns.

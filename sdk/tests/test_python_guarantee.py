@@ -17,6 +17,7 @@ from collections import deque
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import Annotated
 
 import anyio
 import httpx
@@ -24,7 +25,7 @@ import oncegate
 import pytest
 import sqlalchemy
 from fastapi import Depends, FastAPI, Response
-from harness import TIMEOUT
+from harness import HERE, TIMEOUT
 from oncegate.asgi import IdempotencyMiddleware
 from oncegate.journal import Journal, JournalError
 from oncegate.testing import AsyncInMemoryClient, InMemoryClient
@@ -408,11 +409,14 @@ def test_middleware_releases_on_the_nothing_sent_of_another_copy(cluster, copy, 
 @pytest.mark.parametrize(("scope", "status", "errors"), [("request", 201, 1), ("function", 500, 0)])
 def test_failed_commit_of_a_dependency(cluster, key, caplog, scope, status, errors):
     def session():
-        yield
+        yield Session()
         raise OSError("the commit has failed")
 
     app = FastAPI()
-    app.post("/pay", status_code=201)(lambda db=Depends(session, scope=scope): "paid")  # noqa: B008
+    guide = (HERE.parents[1] / "docs/guides/middleware.md").read_text()
+    handler = guide.split("### Commit before")[1].split("```python")[1].split("```")[0]
+    names = globals() | {"app": app, "session": session, "Annotated": Annotated, "Depends": Depends}
+    exec(handler.replace("/payments", "/pay").replace('"function"', repr(scope)), names)
 
     async def scenario():
         client, protected = protect(app, cluster.endpoints)
