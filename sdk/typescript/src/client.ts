@@ -1,5 +1,6 @@
 import { consume } from "./errors.js";
 import {
+  checkWork,
   type JobOptions,
   type Outcome,
   runJob,
@@ -10,7 +11,7 @@ import type { Jsonified } from "./json.js";
 import type { Key } from "./keys.js";
 import type { Grant } from "./lease.js";
 import { Pacer } from "./pacer.js";
-import { drain, type Protocol } from "./protocol.js";
+import { drain, type Protocol, track } from "./protocol.js";
 import { Recovery } from "./recovery.js";
 import { declaredOnce } from "./scope.js";
 import { BATCH_ITEMS_MAX, batched, direct } from "./transport.js";
@@ -41,7 +42,14 @@ export class Client {
       throw new TypeError("timeoutMs and requestTimeoutMs must be positive");
     }
     const send = direct([endpoints].flat(), apiKey, options.fetch ?? fetch);
-    this.protocol = { send, prefix: "", timeoutMs, requestTimeoutMs, recovery: new Recovery() };
+    this.protocol = {
+      send,
+      prefix: "",
+      timeoutMs,
+      requestTimeoutMs,
+      recovery: new Recovery(),
+      running: new Set(),
+    };
   }
 
   /** With a serializer, results keep their type. */
@@ -99,8 +107,10 @@ export class Client {
     work: Work<unknown>,
     options: JobOptions = {},
   ): Promise<Outcome<unknown>> {
+    checkWork(work, options);
     try {
-      return await runJob(this.protocol, operation, key, payload, work, options);
+      const job = runJob(this.protocol, operation, key, payload, work, options);
+      return await track(this.protocol, job);
     } catch (error) {
       consume(error);
       throw error;
@@ -152,21 +162,27 @@ export class Client {
     options: JobOptions = {},
   ): Promise<PromiseSettledResult<Outcome<unknown>>[]> {
     const { send, idle } = batched(this.protocol.send);
-    const protocol = { ...this.protocol, send, pacer: new Pacer(idle, () => this.close()) };
+    // The halted items of a batch never end, so its own shutdown waits only for their release.
+    const pacer = new Pacer(idle, () => drain({ ...this.protocol, running: undefined }));
+    const protocol = { ...this.protocol, send, pacer };
     const outcomes: PromiseSettledResult<Outcome<unknown>>[] = [];
     while (outcomes.length < items.length) {
       const chunk = items.slice(outcomes.length, outcomes.length + BATCH_ITEMS_MAX);
       const shared = { ...options, journal: options.journal && declaredOnce(options.journal) };
-      const runs = chunk.map(({ key, payload }) =>
-        runJob(protocol, operation, key, payload, (grant) => work(grant, payload), shared),
-      );
-      outcomes.push(...(await Promise.allSettled(runs)));
+      const runs = chunk.map(async ({ key, payload }) => {
+        checkWork(work, options);
+        return runJob(protocol, operation, key, payload, (grant) => work(grant, payload), shared);
+      });
+      outcomes.push(...(await track(protocol, Promise.allSettled(runs))));
     }
     for (const outcome of outcomes) if (outcome.status === "rejected") consume(outcome.reason);
     return outcomes;
   }
 
-  /** Waits briefly for unused claims to be released. Call it before the process exits. */
+  /**
+   * Waits briefly for running work and requests, and for unused claims to be released. Call it
+   * before the process exits.
+   */
   close(): Promise<void> {
     return drain(this.protocol);
   }

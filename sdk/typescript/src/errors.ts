@@ -1,3 +1,5 @@
+import { identityOf, isInstanceOfCopy, register, shared, warnIfMinified } from "./bundles.js";
+
 /** The server's error document. */
 export interface Problem {
   code: string;
@@ -7,8 +9,7 @@ export interface Problem {
   [member: string]: unknown;
 }
 
-/** The middleware recognizes the response for `NothingSent` by this header value's identity. */
-export const RETRYABLE: readonly string[] = ["retryable"];
+export const RETRYABLE = shared.retryable;
 
 /** The properties from which Express's default error handler builds its response. */
 export const UNSENT_RESPONSE = {
@@ -19,6 +20,10 @@ export const UNSENT_RESPONSE = {
 
 /** Throw this from the work if it had no effect. The key is released and can run again. */
 export class NothingSent extends Error {
+  static {
+    register(this, "NothingSent");
+  }
+
   override name = "NothingSent";
 
   constructor(message?: string, options?: { cause?: unknown }) {
@@ -27,6 +32,11 @@ export class NothingSent extends Error {
       Object.defineProperty(this, name, { value, writable: true, configurable: true });
     }
   }
+
+  /** @internal */
+  static [Symbol.hasInstance](value: unknown): boolean {
+    return super[Symbol.hasInstance](value) || isInstanceOfCopy(value, this);
+  }
 }
 
 /**
@@ -34,6 +44,10 @@ export class NothingSent extends Error {
  * stored, and thrown again on every replay.
  */
 export class FinalError extends Error {
+  static {
+    register(this, "FinalError");
+  }
+
   override name = "FinalError";
   /** Names the error for clients in every language. It defaults to the name of the class. */
   readonly type: string;
@@ -55,43 +69,67 @@ export class FinalError extends Error {
    */
   static [Symbol.hasInstance](value: unknown): boolean {
     const isInstance = (): boolean => Function.prototype[Symbol.hasInstance].call(this, value);
-    if (recordedClasses.get(value as object)?.includes(this.name) && !isInstance()) {
+    if (isInstanceOfCopy(value, this)) return true;
+
+    const recorded = shared.recordedClasses.get(value as object);
+    if (recorded) warnIfMinified([this]);
+    if (recorded?.includes(this.name) && !isInstance()) {
       Object.setPrototypeOf(value, this.prototype);
     }
     return isInstance();
   }
 }
 
-/** The names of the classes that a `FinalError` had before a journal recorded it. */
-export const recordedClasses = new WeakMap<object, unknown[]>();
-
-const consumed = new WeakSet<object>();
+/** Whether this is the `FinalError` of any copy of this package, or a subclass. */
+export function isFinalClass(kind: abstract new (...args: never[]) => Error): boolean {
+  return identityOf(kind) === identityOf(FinalError) || kind.prototype instanceof FinalError;
+}
 
 /** An error that has left `run` says nothing about the work of an enclosing `run` or request. */
 export function consume(error: unknown): void {
-  if (error instanceof NothingSent || error instanceof FinalError) consumed.add(error);
-  if (!(error instanceof NothingSent)) return;
-  for (const [name, value] of Object.entries(UNSENT_RESPONSE)) {
-    if (Reflect.get(error, name) === value) Reflect.deleteProperty(error, name);
+  if (error instanceof NothingSent || error instanceof FinalError) shared.consumed.add(error);
+
+  // Express would free the key from these properties, which an unregistered copy sets too.
+  const thrown = Object(error) as Record<string, unknown>;
+  const headers = Object.getOwnPropertyDescriptor(thrown, "headers")?.value as unknown;
+  const outcome: unknown = Reflect.get(Object(headers) as object, "idempotency-outcome");
+  const hasHeaders = Array.isArray(outcome) && outcome[0] === RETRYABLE[0];
+  if (!hasHeaders && !(error instanceof NothingSent)) return;
+  if (hasHeaders) Reflect.deleteProperty(thrown, "headers");
+  for (const name of ["status", "statusCode"]) {
+    if (thrown[name] === UNSENT_RESPONSE.status) Reflect.deleteProperty(thrown, name);
   }
 }
 
 export function isConsumed(error: unknown): boolean {
-  return consumed.has(error as object);
+  return shared.consumed.has(error as object);
 }
 
 /** The work ran and its key is completed, but its `result` could not be converted. */
 export class SerializationError extends TypeError {
+  static {
+    register(this, "SerializationError");
+  }
+
   readonly result: unknown;
 
   constructor(result: unknown, cause: unknown) {
     super(`the work ran and is completed, but its result is unusable: ${String(cause)}`, { cause });
     this.result = result;
   }
+
+  /** @internal */
+  static [Symbol.hasInstance](value: unknown): boolean {
+    return super[Symbol.hasInstance](value) || isInstanceOfCopy(value, this);
+  }
 }
 
 /** Base class of client errors. Thrown itself for invalid requests and credentials. */
 export class OncegateError extends Error {
+  static {
+    register(this, "OncegateError");
+  }
+
   readonly problem?: Problem;
   readonly code?: string;
   /** How long the server asked to wait. */
@@ -107,28 +145,61 @@ export class OncegateError extends Error {
     this.code = options.problem?.code;
     this.retryAfterMs = options.retryAfterMs;
   }
+
+  /** @internal */
+  static [Symbol.hasInstance](value: unknown): boolean {
+    return super[Symbol.hasInstance](value) || isInstanceOfCopy(value, this);
+  }
 }
 
 /** Another worker holds the key. Retry after `retryAfterMs`. */
-export class InProgressError extends OncegateError {}
+export class InProgressError extends OncegateError {
+  static {
+    register(this, "InProgressError");
+  }
+}
 
 /** The key was already used with a different payload or operation. */
-export class KeyReusedError extends OncegateError {}
+export class KeyReusedError extends OncegateError {
+  static {
+    register(this, "KeyReusedError");
+  }
+}
 
 /** An earlier attempt may have run. The key is blocked until it is resolved. */
-export class IndeterminateError extends OncegateError {}
+export class IndeterminateError extends OncegateError {
+  static {
+    register(this, "IndeterminateError");
+  }
+}
 
 /** The work already ran, but its result was too large to store or is not JSON. */
-export class NotReplayableError extends OncegateError {}
+export class NotReplayableError extends OncegateError {
+  static {
+    register(this, "NotReplayableError");
+  }
+}
 
 /** The key could not be claimed before the deadline. The work was not called. */
-export class UnavailableError extends OncegateError {}
+export class UnavailableError extends OncegateError {
+  static {
+    register(this, "UnavailableError");
+  }
+}
 
 /** The grant is no longer valid. Another attempt or an operator may have taken the key. */
-export class LeaseLostError extends OncegateError {}
+export class LeaseLostError extends OncegateError {
+  static {
+    register(this, "LeaseLostError");
+  }
+}
 
 /** The work ran, but storing its `result`, which may be a final error, was not confirmed. */
 export class NotRecordedError extends OncegateError {
+  static {
+    register(this, "NotRecordedError");
+  }
+
   readonly result: unknown;
 
   constructor(result: unknown, cause: Error) {

@@ -1,8 +1,10 @@
 /** What an exception from the work means for its key, and how a final one is stored. */
 
-import { FinalError, isConsumed, NothingSent } from "./errors.js";
+import { identityOf } from "./bundles.js";
+import { FinalError, isConsumed, isFinalClass, NothingSent } from "./errors.js";
 import { jsonForm, toBase64 } from "./json.js";
 import { Redaction } from "./redaction.js";
+import { warnOnce } from "./warnings.js";
 
 export type ErrorClass = abstract new (...args: never[]) => Error;
 
@@ -30,9 +32,6 @@ export interface Stored {
 export const MARKER = "\x1e";
 const HEADERS = [["content-type", "application/vnd.oncegate.error+json-seq"]];
 const SHORT_MESSAGE = 256;
-/** The names in a warning come from data, so their number needs a limit. */
-const MAX_WARNINGS = 100;
-const warned = new Set<string>();
 
 export function checkPolicy({ releaseOn, finalOn }: Policy): void {
   for (const rule of [releaseOn ?? [], finalOn ?? []]) {
@@ -50,9 +49,9 @@ export function checkPolicy({ releaseOn, finalOn }: Policy): void {
 /** The most specific class that has a rule decides. Tests come last. */
 export function classify(error: unknown, policy: Policy): "release" | "final" | "unknown" {
   const isOwn = !isConsumed(error);
-  const released: unknown[] = [...listed(policy.releaseOn), isOwn && NothingSent];
-  const final: unknown[] = [...listed(policy.finalOn), isOwn && FinalError];
-  for (const kind of classesOf(error)) {
+  const released = [...listed(policy.releaseOn), ...(isOwn ? [NothingSent] : [])].map(identityOf);
+  const final = [...listed(policy.finalOn), ...(isOwn ? [FinalError] : [])].map(identityOf);
+  for (const kind of classesOf(error).map(identityOf)) {
     if (released.includes(kind)) return "release";
     if (final.includes(kind)) return "final";
   }
@@ -80,11 +79,7 @@ export function responses(error: unknown, isStrict: boolean): object[] {
     error instanceof FinalError
       ? { data: orNull(error.data), attributes: redaction.copy(error, own.filter(isAttribute)) }
       : { data: redaction.copy(Object(error) as object, own) };
-  const { warning } = redaction;
-  if (warning && !warned.has(warning) && warned.size < MAX_WARNINGS) {
-    warned.add(warning);
-    console.warn(`oncegate: ${warning}`);
-  }
+  if (redaction.warning) warnOnce(redaction.warning);
 
   const short = { message: [...message].slice(0, SHORT_MESSAGE).join(""), data: null };
   return [{ message, ...details }, short].map((rest) => {
@@ -103,7 +98,7 @@ export function rebuild(body: string, { finalOn }: Policy): Error {
   const names: unknown[] = Array.isArray(classes) ? classes : [type];
   const [kind] = names.flatMap((name) => listed(finalOn).filter((it) => it.name === name));
   if (!kind) return generic;
-  const isFinal = kind === FinalError || kind.prototype instanceof FinalError;
+  const isFinal = isFinalClass(kind);
   const error = isFinal ? generic : new Error(message, { cause: generic });
   // The constructor's parameters are unknown, so it is not called.
   Object.setPrototypeOf(error, kind.prototype as object);

@@ -1,5 +1,7 @@
 /** A claim for a function call, and the storage of its outcome. */
 
+import { warnIfMinified } from "./bundles.js";
+import { refusalOfResult, refusalOfWork } from "./deferred.js";
 import {
   LeaseLostError,
   NotRecordedError,
@@ -7,7 +9,15 @@ import {
   OncegateError,
   SerializationError,
 } from "./errors.js";
-import { checkPolicy, classify, MARKER, type Policy, rebuild, responses } from "./failures.js";
+import {
+  checkPolicy,
+  classify,
+  listed,
+  MARKER,
+  type Policy,
+  rebuild,
+  responses,
+} from "./failures.js";
 import { fromBase64, jsonForm } from "./json.js";
 import { type Key, spellings } from "./keys.js";
 import type { Grant, Lease } from "./lease.js";
@@ -24,6 +34,7 @@ import {
   type Scope,
   seal,
 } from "./scope.js";
+import { warnOnce } from "./warnings.js";
 
 /** Durations are milliseconds, or text such as "2m". They override the operation's settings. */
 export interface RunOptions extends Policy {
@@ -62,8 +73,21 @@ interface Replay {
 
 type Done = { result: PromiseSettledResult<unknown>[] } | { other: Replay };
 
+/** A result, and what its serializer has returned or thrown. */
+type Encoded = { result: unknown } & ({ form: unknown } | { cause: unknown });
+
+type Verdict =
+  | { effect: "result"; encoded: Encoded }
+  | { effect: ReturnType<typeof classify>; error: unknown };
+
 const OMITTED = { response: { status: 200, body_omitted: true } };
 const UNCHANGED: Serializer<unknown> = { encode: (it) => it, decode: (it: unknown) => it };
+
+/** A serializer of the application may run a generator, so only its result can be judged. */
+export function checkWork(work: unknown, { serializer }: JobOptions): void {
+  const refusal = serializer === undefined && refusalOfWork(work);
+  if (refusal) throw new TypeError(refusal);
+}
 
 export async function runJob(
   protocol: Protocol,
@@ -75,6 +99,8 @@ export async function runJob(
 ): Promise<Outcome<unknown>> {
   checkPolicy(options);
   checkDeclared(options.journal);
+  warnIfMinified(listed(options.finalOn));
+  warnIfInTransaction(operation);
   const { serializer = UNCHANGED } = options;
   if (typeof serializer.encode !== "function" || typeof serializer.decode !== "function") {
     throw new TypeError("a serializer needs the methods encode and decode");
@@ -111,17 +137,31 @@ export async function runJob(
   return { value: settled.value, replayed: false };
 }
 
+/** No driver shows its transactions to other code, so only those of a journal can be seen. */
+function warnIfInTransaction(operation: string): void {
+  const step = ambient.transactionStep();
+  if (step === undefined) return;
+  warnOnce(
+    `the operation "${operation}" runs inside the transaction of the step "${step}". A rollback ` +
+      "would undo the work's writes there, while every retry gets its stored result; let the " +
+      "work commit its own transaction, or make it a step of the journal",
+    `transaction ${operation}`,
+  );
+}
+
 async function perform(
   lease: Lease,
   work: (grant: Grant) => unknown,
   policy: Policy,
   serializer: Serializer<unknown>,
 ): Promise<unknown> {
-  const result = await runWork(lease, work, policy);
+  const encoded = await runWork(lease, work, policy, serializer);
+  const { result } = encoded;
   const completions: object[] = [];
   let value: unknown;
   try {
-    const json = jsonForm(serializer.encode(result));
+    if ("cause" in encoded) throw encoded.cause;
+    const json = jsonForm(encoded.form);
     completions.push({ json });
     // The first caller gets the same value as a replay: strings for dates, null for undefined.
     value = serializer.decode(jsonForm(json));
@@ -138,28 +178,48 @@ async function runWork(
   lease: Lease,
   work: (grant: Grant) => unknown,
   policy: Policy,
-): Promise<unknown> {
+  serializer: Serializer<unknown>,
+): Promise<Encoded> {
   const scope: Scope = { header: lease.grant.journal, hasEnded: () => !jobScopes.has(lease.grant) };
   jobScopes.set(lease.grant, scope);
-  let outcome: unknown;
-  let effect: "result" | ReturnType<typeof classify> = "result";
+  let verdict: Verdict;
   try {
-    outcome = await ambient.enter(scope, () => work(lease.grant));
+    verdict = await judge(await ambient.enter(scope, () => work(lease.grant)), serializer);
   } catch (error) {
-    [outcome, effect] = [error, classify(error, policy)];
+    verdict = { effect: classify(error, policy), error };
   }
   jobScopes.delete(lease.grant);
-  const isKnown = effect === "result" || effect === "final";
-  const ending = scope.attempt?.end(isKnown ? 200 : 500, effect === "final", outcome);
+
+  const isKnown = verdict.effect === "result" || verdict.effect === "final";
+  const thrown = "error" in verdict ? verdict.error : undefined;
+  const ending = scope.attempt?.end(isKnown ? 200 : 500, verdict.effect === "final", thrown);
   const { marker, failure } = ending ? await ending : {};
   const isStrict = isRequired(scope.header);
   lease.marker = isStrict && seal(scope) ? NOT_BEGUN : marker;
-  if (isKnown && failure) [outcome, effect] = [failure, "unknown"];
-  if (effect === "result") return outcome;
-  if (effect === "final") await store(lease, responses(outcome, isStrict), outcome);
+  if (isKnown && failure) verdict = { effect: "unknown", error: failure };
+  if (verdict.effect === "result") return verdict.encoded;
+
+  const { effect, error } = verdict;
+  if (effect === "final") await store(lease, responses(error, isStrict), error);
   // Once an attempt has begun, another of its steps may have had an effect.
   else await (effect === "release" && !scope.attempt ? lease.release() : lease.reportUnknown());
-  throw outcome;
+  throw error;
+}
+
+/** Deferred work leaves the outcome unknown, whatever the rules say about a `TypeError`. */
+async function judge(result: unknown, serializer: Serializer<unknown>): Promise<Verdict> {
+  let encoded: Encoded;
+  try {
+    encoded = { result, form: serializer.encode(result) };
+  } catch (cause) {
+    encoded = { result, cause };
+  }
+
+  // A serializer that has failed may have drained only a part of a generator.
+  const refusal = await refusalOfResult("form" in encoded ? encoded.form : result);
+  if (!refusal) return { effect: "result", encoded };
+  const options = "cause" in encoded ? { cause: encoded.cause } : {};
+  return { effect: "unknown", error: new TypeError(refusal, options) };
 }
 
 /** Completes the key with the first of `completions` that is small enough, or without a body. */

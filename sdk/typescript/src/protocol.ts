@@ -3,7 +3,7 @@
 import { fromProblem, IndeterminateError, type Problem, UnavailableError } from "./errors.js";
 import { type Calls, type Claimed, Lease, now, proofOf, type Timed } from "./lease.js";
 import type { Pacer } from "./pacer.js";
-import type { Recovery } from "./recovery.js";
+import { type Recovery, until } from "./recovery.js";
 import { byteLength, type Send, sleep } from "./transport.js";
 
 const REQUEST_BYTES_MAX = 2 << 20;
@@ -14,6 +14,8 @@ export interface Protocol {
   timeoutMs: number;
   requestTimeoutMs: number;
   recovery: Recovery;
+  /** The jobs and requests for which `close` waits. A client of 0.10.0 has none. */
+  running?: Set<Promise<unknown>>;
   /** Set for a batch. */
   pacer?: Pacer;
 }
@@ -94,7 +96,7 @@ async function claim<Other>(
   const sendRelease = (proof: object): Promise<unknown> =>
     call(protocol, "/release", JSON.stringify(proof), soon());
   const calls: Calls = {
-    call: (path, body, until) => call(protocol, path, JSON.stringify(body), until),
+    call: (path, body, limit) => call(protocol, path, JSON.stringify(body), limit),
     async release(proof) {
       recovery.add(key, 0, () => sendRelease(proof));
       await recovery.wait(key, performance.now() + timeoutMs).catch(() => undefined);
@@ -142,7 +144,20 @@ async function attempt(
   }
 }
 
-/** Gives unused claims a last chance to be released. */
-export function drain({ recovery, requestTimeoutMs }: Protocol): Promise<void> {
-  return recovery.wait(undefined, performance.now() + 2 * requestTimeoutMs).catch(() => undefined);
+/** A server's own shutdown does not wait for a request whose client has left, so `close` must. */
+export function track<T>({ running }: Protocol, execution: Promise<T>): Promise<T> {
+  running?.add(execution);
+  return execution.finally(() => running?.delete(execution));
+}
+
+/** Gives running work a last chance to store its outcome, and unused claims to be released. */
+export async function drain({ recovery, running, requestTimeoutMs }: Protocol): Promise<void> {
+  const deadline = performance.now() + 2 * requestTimeoutMs;
+  const release = (): Promise<void> => recovery.wait(undefined, deadline).catch(() => undefined);
+  do {
+    const ended = Promise.allSettled([...(running ?? [])]);
+    // Work that outlasts the deadline must not cost the unused claims their chance.
+    await Promise.all([release(), until(deadline, ended)]);
+  } while (running?.size && performance.now() < deadline);
+  await release();
 }

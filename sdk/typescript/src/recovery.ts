@@ -79,7 +79,7 @@ export class Recovery {
 }
 
 /** Waits for `event`, but not beyond `deadline`. */
-function until(deadline: number, event: Promise<unknown>): Promise<void> {
+export function until(deadline: number, event: Promise<unknown>): Promise<void> {
   return new Promise((resolve) => {
     const timer = setTimeout(resolve, deadline - performance.now());
     void event.then(() => {

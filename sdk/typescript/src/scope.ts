@@ -38,8 +38,13 @@ export interface Scope {
 export const jobScopes = new WeakMap<Grant, Scope>();
 const responseScopes = new WeakMap<object, Scope>();
 
-/** Once the journal is loaded, `enter` makes the scope available to `currentAttempt`. */
-export const ambient = { enter: <T>(_: Scope, action: () => T): T => action() };
+/** The journal replaces these when it is loaded. */
+export const ambient = {
+  /** Makes the scope available to `currentAttempt`. */
+  enter: <T>(_: Scope, action: () => T): T => action(),
+  /** Returns the name of the transaction step in which the caller runs. */
+  transactionStep: (): string | undefined => undefined,
+};
 
 export function scopeOf(response: { writableEnded?: boolean }): Scope {
   const known = responseScopes.get(response);

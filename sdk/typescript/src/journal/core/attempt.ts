@@ -2,6 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 
+import { refusalOfResult, refusalOfWork } from "../../deferred.js";
 import { consume } from "../../errors.js";
 import type { Jsonified } from "../../json.js";
 import type { Ending } from "../../scope.js";
@@ -62,7 +63,8 @@ export class Attempt<C = Connection> {
     options: CallOptions = {},
   ): Promise<Jsonified<T>> {
     const { finalOn, errorClasses, payload, key, fallbackKey } = options;
-    return this.#step({ name, kind: "call", finalOn, errorClasses, payload, key }, (step) => {
+    const wanted: Step = { name, kind: "call", finalOn, errorClasses, payload, key };
+    return this.#step(wanted, work, (step) => {
       const { recorder } = this.#progress;
       if (recorder && fallbackKey !== undefined && key === undefined) {
         warn("the journal replaces fallbackKey with its own key; to send yours, pass it as `key`");
@@ -82,7 +84,7 @@ export class Attempt<C = Connection> {
     options: CallOnceOptions = {},
   ): Promise<Jsonified<T>> {
     const { finalOn, errorClasses, payload } = options;
-    return this.#step({ name, kind: "call_once", finalOn, errorClasses, payload }, (step) =>
+    return this.#step({ name, kind: "call_once", finalOn, errorClasses, payload }, work, (step) =>
       this.#call(this.#newWork(step), work),
     );
   }
@@ -98,7 +100,7 @@ export class Attempt<C = Connection> {
   ): Promise<Jsonified<T>> {
     const { finalOn, errorClasses, withCalls, isolation } = options;
     const wanted: Step = { name, kind: "transaction", finalOn, errorClasses, withCalls, isolation };
-    return this.#step(wanted, (step) => this.#transact(this.#newWork(step), work));
+    return this.#step(wanted, work, (step) => this.#transact(this.#newWork(step), work));
   }
 
   /**
@@ -158,13 +160,15 @@ export class Attempt<C = Connection> {
     this.#isAmbient = true;
   }
 
-  async #step<T>(wanted: Step, perform: Perform): Promise<T> {
+  async #step<T>(wanted: Step, action: unknown, perform: Perform): Promise<T> {
     const progress = this.#progress;
     const { activity, recorder, report, own } = progress;
     const { name } = wanted;
     let final: Error | undefined;
     let step: Step | undefined;
     try {
+      const refusal = refusalOfWork(action);
+      if (refusal) throw new JournalError(`the step "${name}" cannot start: ${refusal}`);
       step = this.#admit(wanted);
       activity.running.add(name);
       own?.verify?.reach("before", name);
@@ -384,6 +388,8 @@ export class Attempt<C = Connection> {
 
     const { host } = this.#settings;
     if (kind !== "transaction") checkResponse(host, value, name, isRequired, report.warn);
+    const refusal = await refusalOfResult(value);
+    if (refusal) throw blocked("unrecordable", refusal, name);
     try {
       return encodeResult(host, value, name, report.warn);
     } catch (cause) {

@@ -1,15 +1,24 @@
+import { register } from "../../bundles.js";
 import { OncegateError } from "../../errors.js";
 
 export const STEP_NAME = /^[!#-[\]-~]{1,128}$/;
 
 /** The journal was misused or could not be reached, so the attempt cannot finish. */
 export class JournalError extends OncegateError {
+  static {
+    register(this, "JournalError");
+  }
+
   /** The `Idempotency-Journal` response header for this error. */
   readonly marker: string = "incomplete";
 }
 
 /** Continuing could repeat an effect, so an operator must resolve the request. */
 export class BlockedError extends JournalError {
+  static {
+    register(this, "BlockedError");
+  }
+
   override readonly marker: string;
   /** Missing if the attempt could not begin. */
   readonly step?: string;
@@ -30,6 +39,10 @@ export function blocked(reportedAs: string, reason: string, step?: string): Bloc
 
 /** Another attempt or an operator has taken the journal. */
 export class SupersededError extends JournalError {
+  static {
+    register(this, "SupersededError");
+  }
+
   constructor() {
     super("another attempt or an operator has taken the journal");
   }

@@ -1,6 +1,7 @@
 /** The stored form of a step's final error, and the error that every attempt gets. */
 
-import { FinalError, recordedClasses } from "../../errors.js";
+import { shared } from "../../bundles.js";
+import { FinalError, isFinalClass } from "../../errors.js";
 import { classesOf, type ErrorClass, type Stored, wellFormed } from "../../failures.js";
 import { toAscii } from "./dialect.js";
 import type { Warn } from "./errors.js";
@@ -80,7 +81,7 @@ export function headOf(error: unknown, message: unknown): Stored {
   return {
     type: wellFormed(String(type).slice(0, 256)),
     message: wellFormed(typeof message === "string" ? message.slice(0, MAX_MESSAGE) : ""),
-    classes: recordedClasses.get(error as object) ?? classes,
+    classes: shared.recordedClasses.get(error as object) ?? classes,
   };
 }
 
@@ -95,11 +96,11 @@ export function rebuild(record: Stored, kinds: ErrorClass[], replayed: boolean):
   const candidates = attributes ? [...kinds, FinalError] : kinds;
   const [kind = FinalError] = candidates.sort((a, b) => depth(b) - depth(a));
 
-  const isOwn = kind === FinalError || kind.prototype instanceof FinalError;
+  const isOwn = isFinalClass(kind);
   const error = isOwn ? new FinalError(message, { type, data }) : new Error(message);
   // The constructor's parameters are unknown, so it is not called.
   Object.setPrototypeOf(error, kind.prototype as object);
-  if (isOwn) recordedClasses.set(error, recordedNames(record));
+  if (isOwn) shared.recordedClasses.set(error, recordedNames(record));
 
   const stored = attributes ?? data;
   const members = { ...(isObject(stored) && stored), ...(isOwn && { replayed }) };

@@ -109,6 +109,8 @@ export function hasTimeoutName({ name }: ErrorClass): boolean {
 
 function isUndecided(error: object): boolean {
   if (UNDECIDED.some((undecided) => error instanceof undecided)) return true;
+  // The fetch wrapper imports nothing, so the error of another copy is known only by its name.
+  if (memberOf(error, "name") === "OutcomeUnknownError") return true;
   return hasOpenProblem(error) || hasOpenProblem(memberOf(error, "response"));
 }
 

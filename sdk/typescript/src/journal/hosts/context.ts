@@ -4,7 +4,7 @@ import { isPromise } from "node:util/types";
 
 import { ambient, isRequired, type Scope } from "../../scope.js";
 import { Attempt } from "../core/attempt.js";
-import { currentScope, insideScope } from "../core/context.js";
+import { currentScope, currentWork, insideScope } from "../core/context.js";
 import { Answer } from "../core/host.js";
 
 let hasRequiredScopes = false;
@@ -15,6 +15,12 @@ ambient.enter = <T>(scope: Scope, action: () => T): T => {
   hasRequiredScopes ||= isRequired(scope.header);
   noteHeader(scope.header);
   return insideScope(scope, action);
+};
+
+ambient.transactionStep = (): string | undefined => {
+  const work = currentWork();
+  const step = (work?.step.parent ?? work)?.step;
+  return step?.kind === "transaction" ? step.name : undefined;
 };
 
 // A bundle may give the handlers another copy of this package than the server.
