@@ -1,20 +1,18 @@
-/** Buffers Node.js requests and responses without changing what handlers see. */
+/** Buffers Node.js responses without changing what handlers see. */
 
 import type { OutgoingHttpHeaders, ServerResponse as Response } from "node:http";
-
-import type { Request } from "express";
 
 /** No operation stores a larger body. Buffering stops just beyond it. */
 export const BODY_MAX = 1 << 20;
 
 export type HeaderLines = [string, string][];
 
-interface Message {
+export interface Message {
   headers: HeaderLines;
   body: Buffer;
 }
 
-function lines(headers: OutgoingHttpHeaders | string[]): HeaderLines {
+export function lines(headers: OutgoingHttpHeaders | string[]): HeaderLines {
   if (Array.isArray(headers)) {
     return headers
       .flat()
@@ -30,53 +28,8 @@ export function setHeaders(res: Response, headers: HeaderLines): void {
   for (const [name, value] of headers) res.appendHeader(name, value);
 }
 
-/** Reads the request body and puts it back for the next reader. */
-export async function peekRequest(req: Request): Promise<Message> {
-  const headers = lines(req.rawHeaders);
-  if (!req.headers["transfer-encoding"] && !Number(req.headers["content-length"])) {
-    return { headers, body: Buffer.alloc(0) };
-  }
-  if (req.readableDidRead || req.readableEnded) {
-    const decoded = headers.filter(([name]) => name.toLowerCase() !== "content-encoding");
-    return { headers: decoded, body: parsedBody(req) };
-  }
-  const chunks: Buffer[] = [];
-  for (let bytes = 0; bytes <= BODY_MAX && (req.readableLength || !req.complete);) {
-    if (req.destroyed) throw Object.assign(new Error("request aborted"), { status: 400 });
-    if (req.readableLength) {
-      bytes += req.readableLength;
-      chunks.push(req.read(req.readableLength) as Buffer);
-    } else {
-      await readableOrClosed(req);
-    }
-  }
-  const body = Buffer.concat(chunks);
-  req.unshift(body);
-  return { headers, body };
-}
-
-function readableOrClosed(req: Request): Promise<void> {
-  return new Promise((resolve) => {
-    const done = (): void => {
-      req.off("readable", done).off("close", done);
-      // The stream notices that the listener is gone on the next tick.
-      process.nextTick(resolve);
-    };
-    req.on("readable", done).on("close", done);
-  });
-}
-
-/** Recovers a body that a parser has consumed, unless parts of it could be missing. */
-function parsedBody(req: Request): Buffer {
-  const body: unknown = req.body;
-  if (Buffer.isBuffer(body)) return body;
-  if (body !== undefined && req.is(["json", "+json"])) return Buffer.from(JSON.stringify(body));
-  if (typeof body === "string") return Buffer.from(body);
-  throw new TypeError("the request body was already read; mount idempotency() before body parsers");
-}
-
 export interface HeldResponse {
-  /** Resolves when the response ends or exceeds `BODY_MAX`, or with null if it is destroyed. */
+  /** Resolves when the response ends or exceeds `BODY_MAX`, or with null if that cannot happen. */
   response: Promise<(Message & { status: number }) | null>;
   /** Sends the held response with these headers, and lets the rest of it through. */
   forward(headers: HeaderLines): void;
@@ -165,31 +118,41 @@ export function holdResponse(res: Response, lost?: AbortSignal): HeldResponse {
     },
   };
   Object.assign(res, interceptors);
+  const prototype = Object.getPrototypeOf(res) as object;
   const outerSent = Object.getOwnPropertyDescriptor(res, "headersSent");
+  // An outer layer that has kept the original methods can respond past the interceptors.
+  const isBypassed = (): boolean =>
+    Boolean(outerSent?.get?.call(res) ?? Reflect.get(prototype, "headersSent", res));
+  res.once("finish", () => resolve(null));
   // Keeps an error handler from appending its page to a partial response.
-  Object.defineProperty(res, "headersSent", { configurable: true, get: () => status !== 0 });
+  const isSent = (): boolean => status !== 0 || isBypassed();
+  Object.defineProperty(res, "headersSent", { configurable: true, get: isSent });
 
-  function restore(headers: HeaderLines): void {
+  /** Returns whether a response can still be sent. */
+  function restore(headers: HeaderLines): boolean {
     Object.assign(res, { writeHead, flushHeaders, write, end, destroy });
     revealClose();
     // The journal holds a response inside the middleware's hold.
     if (outerSent) Object.defineProperty(res, "headersSent", outerSent);
     else Reflect.deleteProperty(res, "headersSent");
+    if (isBypassed()) return false;
+
     for (const name of res.getHeaderNames()) res.removeHeader(name);
     setHeaders(res, headers);
+    return true;
   }
 
   return {
     response,
     forward(headers: HeaderLines): void {
-      restore(headers);
+      if (!restore(headers)) return;
       res.statusCode = status;
       if (ended) res.end(Buffer.concat(chunks));
       else if (destroyed) res.destroy();
       else if (res.write(Buffer.concat(chunks))) res.emit("drain");
     },
     replace(respond: () => void): void {
-      restore(outerHeaders);
+      if (!restore(outerHeaders)) return;
       res.statusMessage = "";
       respond();
       // The handler may still be writing.

@@ -4,7 +4,7 @@ import { createHash } from "node:crypto";
 
 import type { NextFunction, Request, RequestHandler, Response } from "express";
 
-import { BODY_MAX, type HeaderLines, holdResponse, peekRequest, setHeaders } from "./buffering.js";
+import { BODY_MAX, type HeaderLines, holdResponse, setHeaders } from "./buffering.js";
 import type { Client } from "./client.js";
 import {
   isConsumed,
@@ -14,8 +14,9 @@ import {
   UnavailableError,
   UNSENT_RESPONSE,
 } from "./errors.js";
-import type { Lease } from "./lease.js";
-import { type Protocol, withLease } from "./protocol.js";
+import type { Grant, Lease } from "./lease.js";
+import { type Protocol, track, withLease } from "./protocol.js";
+import { asReceived, hasClientLeft, headersOf, keepingReadable, peekRequest } from "./request.js";
 import { Routes } from "./routes.js";
 import {
   ambient,
@@ -29,6 +30,7 @@ import {
   scopeOf,
   seal,
 } from "./scope.js";
+import { TimeoutWatch } from "./timeouts.js";
 
 type Caller = string | number | null | undefined;
 
@@ -54,6 +56,28 @@ type Decision =
   | { state: "pass"; headers: HeaderLines; journal?: string }
   | { state: "respond"; response: Rendered };
 
+type Claim = (
+  headers: HeaderLines,
+  work: (lease: Lease) => Promise<void>,
+) => Promise<{ result: void } | { other: Decision }>;
+
+const ANSWERS_FOR_A_RECORD = [
+  "key-in-progress",
+  "outcome-indeterminate",
+  "response-not-replayable",
+  "shard-unavailable",
+];
+
+/** A request that may need a claim. */
+interface Exchange {
+  req: Request;
+  res: Response;
+  next: NextFunction;
+  /** The headers before the middleware has removed any. */
+  received: HeaderLines;
+  timeouts: TimeoutWatch;
+}
+
 /**
  * Executes POST and PATCH requests once per caller and idempotency key. Mount it after
  * authentication and before body parsers. Handlers find the `Grant` in `res.locals.grant`.
@@ -69,13 +93,17 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
 
   const protocol: Protocol = { ...client.protocol, prefix: "/http" };
   return (req, res, next) => {
+    const mayNeedClaim = ["POST", "PATCH"].includes(req.method);
+    const received = mayNeedClaim ? headersOf(req) : [];
     delete req.headers["idempotency-fence"];
     delete req.headers["idempotency-attempt"];
     delete req.headers[JOURNAL];
     scopeOf(res).header = undefined;
-    if (["POST", "PATCH"].includes(req.method)) {
+    if (mayNeedClaim) {
       const declared = routes?.has(req.method, req.originalUrl) ? journal : undefined;
-      protect(protocol, { caller, journal: declared }, req, res, next).catch(next);
+      const timeouts = new TimeoutWatch(req, res);
+      const exchange = { req, res, next: keepingReadable(req, next), received, timeouts };
+      track(protocol, protect(protocol, { caller, journal: declared }, exchange)).catch(next);
       return;
     }
     if (["PUT", "DELETE"].includes(req.method) && "idempotency-key" in req.headers) {
@@ -86,33 +114,51 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
 }
 
 /**
- * Error middleware that releases the key for `NothingSent`. If the app has error handlers of its
- * own, mount this after the routes and before them.
+ * Error middleware that releases the key for `NothingSent`, and logs a failure that comes too late
+ * to change the stored response. Mount it after the routes and before your own error handlers.
  */
-export function releaseUnsent(error: unknown, _: Request, res: Response, next: NextFunction): void {
+export function releaseUnsent(
+  error: unknown,
+  req: Request,
+  res: Response,
+  next: NextFunction,
+): void {
+  if (res.headersSent && res.locals?.grant && res.statusCode < 400) logLateFailure(error, req, res);
   if (!(error instanceof NothingSent) || isConsumed(error) || res.headersSent) return next(error);
   for (const [name, value] of Object.entries(UNSENT_RESPONSE.headers)) res.setHeader(name, value);
   res.removeHeader("content-length");
   res.status(UNSENT_RESPONSE.status).end();
 }
 
+function logLateFailure(error: unknown, req: Request, res: Response): void {
+  // Only the cluster knows a key that is in the body.
+  const key = req.get("idempotency-key");
+  const { fence } = res.locals.grant as Grant;
+  const name = key === undefined ? `the fence ${fence}` : `the key ${JSON.stringify(key)}`;
+  console.error(
+    `oncegate: ${req.method} ${req.originalUrl.split("?")[0]} with ${name} has failed after its ` +
+      `response. Retries may get that ${res.statusCode}, so commit before you respond.`,
+    String(error instanceof Error ? error.message : typeof error),
+  );
+}
+
 async function protect(
   protocol: Protocol,
   { caller, journal }: IdempotencyOptions,
-  req: Request,
-  res: Response,
-  next: NextFunction,
+  exchange: Exchange,
 ): Promise<void> {
+  const { req, res, next, received, timeouts } = exchange;
   const id = await caller(req, res);
   const name = {
     // Anything else stays an error: different objects can have the same text.
     caller: Number.isSafeInteger(id) ? String(id) : id,
     method: req.method,
-    target: req.originalUrl,
+    target: asReceived(req.originalUrl),
   };
-  const { headers, body } = await peekRequest(req);
+  const { headers, body } = await peekRequest(req, received);
   const journal_database = journal && (await declare(journal));
-  const content = JSON.stringify({ headers, body_base64: encode(body), journal_database });
+  if (isOvertaken(exchange)) return giveUp(exchange);
+
   const tag = createHash("sha256")
     .update(req.get("idempotency-key") ?? body)
     .digest("base64");
@@ -120,16 +166,54 @@ async function protect(
     ignore_case: String(!req.app.enabled("case sensitive routing")),
     ignore_trailing_slash: String(!req.app.enabled("strict routing")),
   };
-  const done = await withLease<void, Decision>(protocol, { name, content, tag, query }, (lease) =>
-    execute(lease, journal !== undefined, req, res, next),
-  ).catch((error: unknown) => {
-    if (!(error instanceof UnavailableError)) throw error;
-    return { other: failure(error, 503, "shard-unavailable", "no") };
-  });
-  if ("result" in done) return;
-  if (done.other.state === "respond") return respond(res, done.other.response);
-  setHeaders(res, done.other.headers);
-  proceed(req, res, next, done.other.journal);
+  const claim: Claim = (headers, work) => {
+    const content = JSON.stringify({ headers, body_base64: encode(body), journal_database });
+    const request = { name, content, tag, query };
+    return withLease<void, Decision>(protocol, request, work).catch((error: unknown) => {
+      if (!(error instanceof UnavailableError)) throw error;
+      return { other: failure(error, 503, "shard-unavailable", "no") };
+    });
+  };
+
+  const done = await claim(headers, (lease) => execute(lease, journal !== undefined, exchange));
+  if ("result" in done) return timeouts.ignoreSecondResponse();
+
+  const mayBeFormer = problemOf(done.other) === "key-reused" && !req.rawHeaders?.length;
+  const decision = (mayBeFormer && (await formerResponse(claim, headers))) || done.other;
+  if (isOvertaken(exchange)) return giveUp(exchange);
+  if (decision.state === "respond") return respond(res, decision.response);
+  setHeaders(res, decision.headers);
+  timeouts.markFailuresAsUnknown();
+  proceed(req, res, next, decision.journal);
+}
+
+/**
+ * For a request without raw headers, 0.10.0 sent none, so the fingerprints of the keys that it
+ * found in bodies have no media type. Returns the response for such a record, and runs no handler.
+ */
+async function formerResponse(claim: Claim, headers: HeaderLines): Promise<Decision | undefined> {
+  const untyped = headers.filter(([name]) => name.toLowerCase() !== "content-type");
+  const done = await claim(untyped, (lease) => lease.release());
+  if ("result" in done || done.other.state === "pass") return undefined;
+
+  const problem = problemOf(done.other);
+  return problem === undefined || ANSWERS_FOR_A_RECORD.includes(problem) ? done.other : undefined;
+}
+
+function problemOf(decision: Decision): string | undefined {
+  const headers = decision.state === "respond" ? decision.response.headers : [];
+  return new Map(headers).get("idempotency-problem")?.split(";")[0];
+}
+
+/** A timeout layer has taken the request over, so `next` would no longer reach its handler. */
+function isOvertaken({ res, timeouts }: Exchange): boolean {
+  return res.headersSent || timeouts.hasFired;
+}
+
+/** Answers an overtaken request if nobody has yet, because a timeout's listener might only log. */
+function giveUp({ res, timeouts }: Exchange): void {
+  if (!res.headersSent) respond(res, unavailable(503, "shard-unavailable", "no"));
+  timeouts.ignoreSecondResponse();
 }
 
 /** Calls the handlers with the journal header that the cluster has sent. */
@@ -140,18 +224,16 @@ function proceed(req: Request, res: Response, next: NextFunction, header?: strin
 }
 
 /** Runs the handlers and withholds their response until it is durable. */
-async function execute(
-  lease: Lease,
-  isDeclared: boolean,
-  req: Request,
-  res: Response,
-  next: NextFunction,
-): Promise<void> {
+async function execute(lease: Lease, isDeclared: boolean, exchange: Exchange): Promise<void> {
+  const { req, res, next, timeouts } = exchange;
   // Node.js discards the unread body when the client disconnects.
-  if (!req.socket.readable) return lease.release();
+  if (hasClientLeft(req)) return lease.release();
+  if (isOvertaken(exchange)) return lease.release().then(() => giveUp(exchange));
+
   Object.assign(req.headers, Object.fromEntries(lease.claimed.headers ?? []));
   res.locals.grant = lease.grant;
   const held = holdResponse(res, lease.grant.signal);
+  timeouts.markFailuresAsUnknown();
   proceed(req, res, next, lease.grant.journal);
   const own = await held.response;
 
@@ -196,6 +278,10 @@ function failure(error: unknown, status: number, code: string, executed: string)
   if (error instanceof OncegateError && error.problem?.response) {
     return { state: "respond", response: error.problem.response as Rendered };
   }
+  return { state: "respond", response: unavailable(status, code, executed) };
+}
+
+function unavailable(status: number, code: string, executed: string): Rendered {
   const detail = "the idempotency service is unavailable; retry with the same key";
   const body_base64 = btoa(JSON.stringify({ status, code, detail, retryable: true, executed }));
   const headers: HeaderLines = [
@@ -203,5 +289,5 @@ function failure(error: unknown, status: number, code: string, executed: string)
     ["retry-after", "1"],
     ["idempotency-problem", `${code}; retryable=?1; executed=${executed}`],
   ];
-  return { state: "respond", response: { status, headers, body_base64 } };
+  return { status, headers, body_base64 };
 }
