@@ -32,7 +32,7 @@ python_package() (
 typescript_package() (
     export npm_config_loglevel=error npm_config_audit=false npm_config_fund=false
     local orms=$ONCEGATE_TOOLS/orms/node_modules
-    scripts/ci/test-tools.sh orms callers
+    scripts/ci/test-tools.sh orms callers node-hosts
     cd "$work/sdk/typescript"
     npm ci --ignore-scripts
     npm pack --pack-destination "$work"
@@ -46,6 +46,7 @@ typescript_package() (
     npm install --legacy-peer-deps "$work"/*.tgz
     ln -st node_modules "$tools"/node_modules/{bullmq,jest} \
         "$ONCEGATE_TOOLS"/callers/node_modules/{@grpc,@opentelemetry,axios,ky,playwright-core} \
+        "$ONCEGATE_TOOLS"/node-hosts/node_modules/{@codegenie,connect-timeout,esbuild,serverless-http} \
         "$orms"/{@nestjs,@prisma,drizzle-orm,knex,mysql2,postgres,postgres3,rxjs,stripe,typeorm}
     sed s/postgresql/mysql/ postgresql.prisma >mysql.prisma
     # Generating needs no migration engine, so none is downloaded.

@@ -1,0 +1,290 @@
+/** The middleware between timeout layers and serverless adapters, against a real cluster. */
+
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { createServer } from "node:http";
+import { createRequire } from "node:module";
+import { test, type TestContext } from "node:test";
+
+import express, { type ErrorRequestHandler, type Express, type RequestHandler } from "express";
+import { Client, NothingSent } from "oncegate";
+import { idempotency, releaseUnsent } from "oncegate/express";
+
+import { lambda } from "./lambda.js";
+import { gate, listen } from "./support.js";
+
+const timeout = createRequire(import.meta.url)("connect-timeout");
+const [endpoint] = process.argv.slice(2);
+const JSON_TYPE = { "content-type": "application/json" };
+const FORM_TYPE = { "content-type": "application/x-www-form-urlencoded" };
+
+/** `delay` can hold back the cluster's reply to a call, which it gets the path of. */
+function clientWith(delay: (path: string) => unknown = () => undefined): Client {
+  return new Client(endpoint, {
+    apiKey: "dev",
+    async fetch(url, request) {
+      const reply = await fetch(url, request);
+      await delay(new URL(String(url)).pathname.replace("/v1/claims/http", ""));
+      return reply;
+    },
+  });
+}
+
+function guard(client = clientWith()): RequestHandler {
+  return idempotency(client, { caller: () => "alice" });
+}
+
+function newApp(): Express {
+  return express().set("env", "test");
+}
+
+/** Returns a function that sends one request again and again. */
+async function serve(context: TestContext, app: Express): Promise<() => Promise<Response>> {
+  const origin = await listen(context, createServer(app));
+  const headers = { ...JSON_TYPE, "idempotency-key": randomUUID() };
+  return () => fetch(`${origin}/pay`, { method: "POST", headers, body: "{}" });
+}
+
+/** Gives only the first request a short limit, and reports when that has passed. */
+function firstTimesOut(options = {}): { layer: RequestHandler; fired: Promise<void> } {
+  const fired = gate();
+  const limits = [300];
+  const layer: RequestHandler = (req, res, next) => {
+    const limit = limits.pop();
+    timeout(limit ?? 60_000, options)(req, res, next);
+    if (limit) setTimeout(fired.open, limit + 1);
+  };
+  return { layer, fired: fired.opened };
+}
+
+for (const answer of ["at once", "after the claim", "never"]) {
+  test(`a timeout during the claim is answered ${answer}: the retry pays once`, async (context) => {
+    let payments = 0;
+    const { layer, fired } = firstTimesOut();
+    const client = clientWith(() => fired);
+    const answered = gate();
+    // eslint-disable-next-line @typescript-eslint/no-unused-vars -- Express counts the parameters
+    const onError: ErrorRequestHandler = (_error, _req, res, _next) => {
+      const respond = (): void => {
+        if (answer !== "never") res.status(503).json({});
+        answered.open();
+      };
+      if (answer === "at once") respond();
+      else void client.close().then(respond);
+    };
+    const app = newApp().use(layer, guard(client));
+    app.post("/pay", (_, res) => res.status(201).json(++payments)).use(onError);
+    const send = await serve(context, app);
+
+    assert.equal((await send()).status, 503);
+    await answered.opened;
+    await client.close();
+    assert.deepEqual([await (await send()).text(), await (await send()).text()], ["1", "1"]);
+  });
+}
+
+test("a timeout that an error handler turns into 500 stores nothing", async (context) => {
+  const app = newApp().use(guard(), timeout(50), () => undefined);
+  // eslint-disable-next-line @typescript-eslint/no-unused-vars -- Express counts the parameters
+  app.use(((_error, _req, res, _next) => res.sendStatus(500)) as ErrorRequestHandler);
+  const send = await serve(context, app);
+  assert.deepEqual([(await send()).status, (await send()).status], [504, 409]);
+});
+
+test("a timeout tells a gateway in front that the outcome is unknown", async (context) => {
+  const origin = await listen(context, createServer(newApp().use(guard(), timeout(50), () => 0)));
+  const { status, headers } = await fetch(origin, { method: "POST" });
+  assert.deepEqual([status, headers.get("idempotency-outcome")], [503, "unknown"]);
+});
+
+test("a response that is being stored does not time out", async (context) => {
+  const client = clientWith((path) => path === "/complete" && fired.opened);
+  const fired = gate();
+  const app = newApp().use(async (req, res, next) => {
+    // The layer's hook is outside the middleware's, but its timer starts with the handler.
+    const { writeHead } = res;
+    res.locals.start = (): void => {
+      const held = res.writeHead;
+      res.writeHead = writeHead;
+      timeout(20)(req, res, (error?: Error) => error && next(error));
+      res.writeHead = held;
+      setTimeout(fired.open, 21);
+    };
+    next();
+  });
+  app.use(guard(client), (_, res) => {
+    res.locals.start();
+    res.sendStatus(201);
+  });
+  assert.equal((await (await serve(context, app))()).status, 201);
+});
+
+test("the handler's own 503 frees the key under a timeout layer", async (context) => {
+  const statuses = [201, 503];
+  const app = newApp().use(timeout(60_000), guard());
+  const send = await serve(context, app.use((_, res) => res.sendStatus(Number(statuses.pop()))));
+  assert.deepEqual([(await send()).status, (await send()).status], [503, 201]);
+});
+
+test("a layer that does not respond leaves the outcome to the handler", async (context) => {
+  let runs = 0;
+  const { layer, fired } = firstTimesOut({ respond: false });
+  const app = newApp().use(layer, guard(), async (_, res) => {
+    await fired;
+    if (++runs === 1) throw new NothingSent();
+    res.sendStatus(402);
+  });
+  const send = await serve(context, app);
+  for (const status of [503, 402, 402]) assert.equal((await send()).status, status);
+  assert.equal(runs, 2);
+});
+
+test("a response past the middleware leaves the outcome unknown", async (context) => {
+  const client = clientWith();
+  const app = newApp().use((_, res, next) => {
+    const { writeHead, end } = res;
+    res.locals.giveUp = (): unknown => end.call(writeHead.call(res, 503), "late", "utf8");
+    next();
+  });
+  app.use(guard(client), (_, res) => {
+    res.locals.giveUp();
+    if (!res.headersSent) res.sendStatus(201);
+  });
+  const send = await serve(context, app);
+  assert.equal((await send()).status, 503);
+  await client.close();
+  assert.match(await (await send()).text(), /outcome-indeterminate/);
+});
+
+test("a failure after the response is logged with its key", async (context) => {
+  const log = context.mock.method(console, "error", () => undefined);
+  const app = newApp().use(guard(), (req, res) => {
+    if (req.path === "/late") res.sendStatus(201);
+    throw new Error("the commit has failed");
+  });
+  const origin = await listen(context, createServer(app.use(releaseUnsent)));
+  const key = randomUUID();
+  for (const path of ["/early", "/late"]) {
+    const headers = { "idempotency-key": key + path };
+    await fetch(origin + path, { method: "POST", headers }).catch(() => undefined);
+  }
+  const lines = log.mock.calls.map((call) => call.arguments.join(" "));
+  assert.equal(lines.length, 1);
+  assert.match(lines[0], new RegExp(`${key}/late.*after its response.*commit has failed`));
+});
+
+test("close waits for work, but not beyond its limit", async () => {
+  const client = new Client(endpoint, { apiKey: "dev", requestTimeoutMs: 400 });
+  const [started, mayEnd] = [gate(), gate()];
+  const job = client.run("jobs", randomUUID(), 1, () => (started.open(), mayEnd.opened));
+  await started.opened;
+  const before = performance.now();
+  await client.close();
+  assert.ok(performance.now() - before > 790);
+  mayEnd.open();
+  await job;
+});
+
+for (const adapter of ["serverless-http", "@codegenie/serverless-express"]) {
+  for (const version of ["1.0", "2.0"]) {
+    test(`${adapter} with events of ${version}, and parsers on either side`, async () => {
+      const parsers = [express.json(), express.urlencoded()];
+      for (const layers of [[guard(), ...parsers], [parsers[0], guard(), parsers[1]]]) {
+        let runs = 0;
+        const app = newApp().use(layers, (req: express.Request, res: express.Response) => {
+          res.status(201).json([++runs, req.body?.id ?? null]);
+        });
+        const invoke = lambda(adapter, app, version);
+        const send = async (path: string, headers: object, body: string): Promise<unknown> => {
+          const reply = await invoke(path, { "x-city": "Łódź", ...headers }, body);
+          return reply.statusCode === 201 ? JSON.parse(reply.body) : reply.statusCode;
+        };
+
+        const cases = [
+          [JSON_TYPE, '{"id":"a"}', '{"id":"b"}', "a"],
+          [FORM_TYPE, "id=a", "id=b", "a"],
+          [{}, "", "x", null],
+        ] as const;
+        for (const [type, body, another, id] of cases) {
+          const headers = { ...type, "Idempotency-Key": randomUUID() };
+          const first = [runs + 1, id];
+          assert.deepEqual(await send("/pay", headers, body), first);
+          assert.deepEqual(await send("/pay", headers, body), first);
+          assert.equal(await send("/pay", headers, another), 422);
+        }
+
+        const id = randomUUID();
+        const natural = (): unknown => send("/natural", JSON_TYPE, JSON.stringify({ id }));
+        assert.deepEqual([await natural(), await natural()], [[4, id], [4, id]]);
+        assert.equal(await send("/natural", JSON_TYPE, JSON.stringify({ id, more: 1 })), 422);
+        assert.deepEqual(await send("/pay", JSON_TYPE, '{"id":"no key"}'), [5, "no key"]);
+      }
+    });
+  }
+
+  test(`${adapter} still sends the error pages of Express`, async () => {
+    const invoke = lambda(adapter, newApp().use(guard(), express.json({ limit: 5 })));
+    for (const [body, status] of [["{}", 404], ["{", 400], ["[1, 2, 3]", 413]] as const) {
+      const reply = await invoke("/pay", { ...JSON_TYPE, "idempotency-key": randomUUID() }, body);
+      assert.equal(reply.statusCode, status);
+    }
+    assert.equal((await invoke("/pay", FORM_TYPE, "unread")).statusCode, 404);
+  });
+}
+
+test("a natural key that 0.10.0 has stored behind serverless-http is replayed", async () => {
+  let runs = 0;
+  const dropHeaders: RequestHandler = (req, _, next) => {
+    delete req.headers["content-type"];
+    req.body = Buffer.from(JSON.stringify(req.body));
+    next();
+  };
+  const id = randomUUID();
+  const send = async (layers: RequestHandler[], cents: number): Promise<unknown> => {
+    const app = newApp().use(express.json(), ...layers, guard(), (_, res) => res.json(++runs));
+    const body = JSON.stringify({ id, cents });
+    const reply = await lambda("serverless-http", app)("/natural", { ...JSON_TYPE }, body);
+    return reply.statusCode === 200 ? reply.body : reply.statusCode;
+  };
+  assert.equal(await send([dropHeaders], 1), "1");
+  assert.deepEqual([await send([], 1), await send([], 2)], ["1", 422]);
+});
+
+test("a raw body is used only where the parsed one cannot be", async (context) => {
+  const verify = (req: object, _: unknown, rawBody: Buffer) => Object.assign(req, { rawBody });
+  const originWith = (options: object): Promise<string> => {
+    const app = newApp().use(express.json(options), express.urlencoded(options), guard());
+    return listen(context, createServer(app.use((_, res) => res.status(201).send(randomUUID()))));
+  };
+  const [plain, keeping] = [await originWith({}), await originWith({ verify })];
+  const send = async (origin: string, headers: object, body: string): Promise<number> =>
+    (await fetch(`${origin}/pay`, { method: "POST", headers: { ...headers }, body })).status;
+
+  // The parser rounds this number, so the two forms have different fingerprints.
+  const json = { ...JSON_TYPE, "idempotency-key": randomUUID() };
+  assert.equal(await send(plain, json, "[9007199254740993]"), 201);
+  assert.equal(await send(keeping, json, "[9007199254740993]"), 201);
+
+  const form = { ...FORM_TYPE, "idempotency-key": randomUUID() };
+  assert.equal(await send(plain, form, "id=a"), 500);
+  assert.equal(await send(keeping, form, "id=a"), 201);
+  assert.equal(await send(keeping, form, "id=b"), 422);
+});
+
+test("a body that only the adapter's stream has is read, and a missing one refused", async () => {
+  for (const [isWithheld, statuses] of [[false, [201, 422]], [true, [500, 500]]] as const) {
+    const hide: RequestHandler = (req, _, next) => {
+      req.body = undefined;
+      if (isWithheld) req._read = () => void req.push(null);
+      next();
+    };
+    const app = newApp().use(hide, guard(), express.json());
+    const invoke = lambda("serverless-http", app.use((req, res) => res.status(201).json(req.body)));
+    const key = randomUUID();
+    for (const [n, status] of statuses.entries()) {
+      const reply = await invoke("/pay", { ...JSON_TYPE, "idempotency-key": key }, `[${n}]`);
+      assert.equal(reply.statusCode, status);
+      if (status !== 422) assert.match(reply.body, isWithheld ? /withheld/ : /^\[0\]$/);
+    }
+  }
+});

@@ -1,0 +1,174 @@
+/** Which results and errors of the work decide its key. None of this needs a cluster. */
+
+import assert from "node:assert/strict";
+import { createServer } from "node:http";
+import { Readable } from "node:stream";
+import { test } from "node:test";
+
+import { IndeterminateError, SerializationError } from "oncegate";
+import { type Adapter, BlockedError, Journal } from "oncegate/journal";
+import { InMemoryClient } from "oncegate/testing";
+import { defer, firstValueFrom } from "rxjs";
+
+import { listen } from "./support.js";
+
+let payments = 0;
+const pay = async (): Promise<number> => ++payments;
+const pending = (): Promise<never> => new Promise(() => undefined);
+const DRAINING = {
+  encode: (items: Iterable<unknown>) => [...items],
+  decode: (items: unknown[]) => items,
+};
+
+function* payAll(): Generator<number> {
+  yield ++payments;
+}
+
+async function* payAllLater(): AsyncGenerator<number> {
+  yield pay();
+}
+
+const adapter: Adapter<null> = {
+  dialect: "postgresql",
+  query: async () => ({ rows: [], rowCount: 0 }),
+  transaction: (work) => work(null),
+};
+const journal = new Journal(adapter);
+
+const DEFERRED: Record<string, () => unknown> = {
+  "an Observable": () => defer(pay),
+  "a generator": () => payAll(),
+  "an async generator": () => payAllLater(),
+  "a stream of objects": () => Readable.from(payAllLater()),
+  "an async iterable": () => ({ [Symbol.asyncIterator]: payAllLater }),
+  "a function": () => pay,
+  "a list of functions": () => [pay, pay],
+  "a list of promises": () => [Promise.resolve(1), pending()],
+  "a rejected promise in a list": () => [Promise.reject(new Error("declined"))],
+  "a lazy query in a list": () => [{ then: pay }],
+  "a set of Observables": () => new Set([defer(pay)]),
+  "a map of promises": () => new Map([["a", pending()]]),
+  "a nested Observable": () => ({ transfers: [{ id: 1, sent: defer(pay) }] }),
+  "an Observable beside a value without JSON": () => [1n, defer(pay)],
+};
+
+for (const [name, work] of Object.entries(DEFERRED)) {
+  test(`${name} is no result`, async () => {
+    const client = new InMemoryClient();
+    const before = payments;
+    const rules = { finalOn: [Error], releaseOn: [TypeError] };
+    await assert.rejects(client.run("jobs", 1, 1, work, rules), /may not have run/);
+    await assert.rejects(client.run("jobs", 1, 1, pay), IndeterminateError);
+
+    const [item] = await client.runBatch("jobs", [{ key: 2, payload: 1 }], work);
+    assert.equal(item.status, "rejected");
+    await assert.rejects(client.run("jobs", 2, 1, pay), IndeterminateError);
+
+    for (const kind of ["call", "callOnce", "transaction"] as const) {
+      const attempt = await journal.beginHeader(null);
+      await assert.rejects(attempt[kind]("pay", work), BlockedError);
+    }
+    assert.equal(payments, before);
+  });
+}
+
+class Subscriber {
+  id = 1;
+  #ready = pending();
+  relation = this.#ready;
+  subscribe(): void {}
+}
+
+const FINISHED: Record<string, [() => unknown, unknown]> = {
+  "a set": [() => new Set([1]), {}],
+  "a collection's iterator": [() => new Map([[1, 2]]).values(), {}],
+  "fulfilled promises": [() => [Promise.resolve(1), pay()], [{}, {}]],
+  "an awaited Observable": [() => firstValueFrom(defer(async () => 7)), 7],
+  "an empty list": [() => [], []],
+  "an object with methods": [() => ({ id: 1, hooks: [pay], next: pay }), { id: 1, hooks: [null] }],
+  "a page": [() => ({ data: [1], next: pay, [Symbol.asyncIterator]: payAllLater }), { data: [1] }],
+  "an entity": [() => new Subscriber(), { id: 1, relation: {} }],
+  "a response's body": [() => ({ body: new Response("paid").body }), { body: {} }],
+  "an iterator that toJSON drains": [
+    () => {
+      const items = [7].values();
+      return { items: payAll(), toJSON: () => [...items] };
+    },
+    [7],
+  ],
+};
+
+for (const [name, [work, stored]] of Object.entries(FINISHED)) {
+  test(`${name} is stored`, async () => {
+    const client = new InMemoryClient();
+    for (const replayed of [false, true]) {
+      assert.deepEqual(await client.execute("jobs", 1, 1, work), { value: stored, replayed });
+    }
+  });
+}
+
+test("a cycle still completes the key", async () => {
+  const cycle: unknown[] = [];
+  cycle.push(cycle);
+  await assert.rejects(new InMemoryClient().run("jobs", 1, 1, () => cycle), SerializationError);
+});
+
+test("a generator function is refused before the claim, unless a serializer runs it", async () => {
+  const client = new InMemoryClient();
+  await assert.rejects(client.run("jobs", 1, 1, payAll), /generator function/);
+  const [item] = await client.runBatch("jobs", [{ key: 1, payload: 1 }], payAllLater);
+  assert.equal(item.status, "rejected");
+  await assert.rejects((await journal.beginHeader(null)).callOnce("pay", payAll), /cannot start/);
+
+  const expected = [payments + 1];
+  const run = (): Promise<unknown> => client.run("jobs", 1, 1, payAll, { serializer: DRAINING });
+  assert.deepEqual([await run(), await run()], [expected, expected]);
+});
+
+test("a serializer that fails inside a generator, or returns one, completes nothing", async () => {
+  function* failing(): Generator<number> {
+    yield 1;
+    throw new Error("the provider is down");
+  }
+  const wrapping = { encode: (items: unknown) => ({ items }), decode: () => [] };
+  for (const serializer of [DRAINING, wrapping]) {
+    const client = new InMemoryClient();
+    await assert.rejects(client.run("jobs", 1, 1, failing, { serializer }), /may not have run/);
+    await assert.rejects(client.run("jobs", 1, 1, pay), IndeterminateError);
+  }
+});
+
+test("run warns once for each operation inside a transaction step", async (context) => {
+  const log = context.mock.method(console, "warn", () => undefined);
+  const client = new InMemoryClient();
+  const attempt = await journal.beginHeader(null);
+  await attempt.call("outside", () => client.run("refunds", 1, 1, pay));
+  await attempt.transaction("save", async (db) => {
+    for (const key of [1, 2]) await client.run("payouts", key, db, pay);
+  });
+  const lines = log.mock.calls.map((call) => call.arguments[0]);
+  assert.equal(lines.length, 1);
+  assert.match(lines[0], /"payouts".*"save".*commit its own transaction/);
+});
+
+for (const status of [undefined, 303, 307]) {
+  test(`a provider pays and dies, with the redirect ${status}`, async (context) => {
+    const before = payments;
+    const provider = createServer(async (req, res) => {
+      await pay();
+      provider.close();
+      if (status) res.writeHead(status, { location: "/receipt", connection: "close" }).end();
+      else req.socket.destroy();
+    });
+    const origin = await listen(context, provider);
+    const client = new InMemoryClient();
+    const run = (): Promise<unknown> =>
+      client.run("jobs", 1, 1, () => fetch(origin, { method: "POST", body: "{}" }));
+
+    // This is why the README forbids a rule that releases on a refused connection.
+    const { cause } = (await run().catch((error) => error)) as { cause: { code: string } };
+    assert.equal(cause.code === "ECONNREFUSED", status !== undefined);
+    await assert.rejects(run(), IndeterminateError);
+    assert.equal(payments, before + 1);
+  });
+}
