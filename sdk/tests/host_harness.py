@@ -151,7 +151,7 @@ class Host:
         """The host's timeout layer gives up during the payment, or else the client does."""
         self.start(SHORT_TIMEOUT_MS if has_layer else LONG_TIMEOUT_MS)
         key = uuid.uuid4().hex
-        with self.provider.holding(key), ThreadPoolExecutor() as pool:
+        with ThreadPoolExecutor() as pool, self.provider.holding(key):
             if has_layer:
                 self.counts(uuid.uuid4().hex)  # A cold host could time out before its handler.
                 first = pool.submit(self.pay, key)
