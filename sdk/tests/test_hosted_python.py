@@ -36,6 +36,8 @@ UWSGI = [EXTRAS / "bin/uwsgi", "--http-socket", "127.0.0.1:{port}", "--module", 
 # By default, SIGTERM makes uWSGI kill its workers.
 UWSGI += ["--master", "--processes", "2", "--hook-master-start"]
 UWSGI += ["unix_signal:15 gracefully_kill_them_all"]
+# Otherwise, a worker can inherit a lock that a thread of the master holds.
+UWSGI += ["--py-call-uwsgi-fork-hooks"]
 ASGI_WORKER = ["--worker-class", "uvicorn.workers.UvicornWorker", "hosted_asgi:app"]
 GEVENT_WORKER = ["--worker-class", "gevent", DJANGO]
 # Django itself needs the patch before it is preloaded.
