@@ -36,6 +36,9 @@ func RunBatch[K Key, P, T any](
 	ctx context.Context, client *Client, operation string, items []Item[K, P],
 	work func(context.Context, *Grant, P) (T, error), options ...Option,
 ) []ItemResult[T] {
+	client.warnInTransaction(operation) // The items' goroutines cannot see it.
+	defer client.protocol.inFlight.begin()()
+
 	batching := *client
 	if client.http != nil {
 		batching.protocol.send = (&batcher{next: client.http.send, open: map[string]*batch{}}).send

@@ -54,16 +54,18 @@ func newProtocol(send sender, config Config) protocol {
 		timeout:        cmp.Or(config.Timeout, 30*time.Second),
 		requestTimeout: cmp.Or(config.RequestTimeout, 4*time.Second),
 		recovery:       newRecovery(log),
+		inFlight:       &inFlight{},
 		log:            log,
 	}
 }
 
-// Close waits up to two request timeouts for unused claims to be released. Call it before the
-// process exits. An error means that some keys may become indeterminate.
+// Close waits up to two request timeouts for runs and protected requests to end, and for unused
+// claims to be released. Call it before the process exits, and not from their work. An error means
+// that some keys may become indeterminate.
 func (c *Client) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*c.protocol.requestTimeout)
 	defer cancel()
-	err := c.protocol.recovery.wait(ctx, allKeys)
+	err := cmp.Or(c.protocol.inFlight.wait(ctx), c.protocol.recovery.wait(ctx, allKeys))
 	c.protocol.recovery.stop()
 	if c.http != nil {
 		c.http.client.CloseIdleConnections()

@@ -68,7 +68,8 @@ type FinalError = core.FinalError
 type BlockedError = core.BlockedError
 
 // NothingSent marks an error of the work as having had no effect, which releases the key. Use it
-// only if nothing can have taken effect, such as after a refused connection.
+// only if nothing can have taken effect, such as before the first request. A refused connection is
+// no proof, because net/http may have been resending a request or following a redirect.
 func NothingSent(err error) error { return core.NothingSent(err) }
 
 var kindsByCode = map[string]Kind{

@@ -38,6 +38,8 @@ type execution struct {
 	hasFailed bool
 	// checksWrites is set if only a write can show a panic, because gin drops the later statuses.
 	checksWrites bool
+	// isInGinChain is set behind a generic adapter, whose handlers may not get this writer.
+	isInGinChain bool
 	// rest is set once the outcome is reported, and takes the remainder of the body.
 	rest io.Writer
 
@@ -55,6 +57,7 @@ func (e *execution) Lease() context.Context      { return e.lease.grant.Context(
 
 func execute(c *Client, held *lease, w http.ResponseWriter, r *http.Request, next http.Handler) {
 	e := &execution{client: c, lease: held, writer: w, header: w.Header().Clone()}
+	e.isInGinChain = hosts.HasGinChain(r)
 	held.granted.Headers.setOn(r.Header)
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(r.Context()))
 	e.outliveGrant = context.AfterFunc(held.grant.Context(), func() { cancel(ErrLeaseLost) })
@@ -62,7 +65,9 @@ func execute(c *Client, held *lease, w http.ResponseWriter, r *http.Request, nex
 	if deadline, isSet := r.Context().Deadline(); isSet {
 		ctx, stopTimer = context.WithDeadline(ctx, deadline)
 	}
+	end := c.protocol.inFlight.begin() // A late response outlives this call.
 	release := func() {
+		defer end()
 		held.close()
 		cancel(nil)
 		stopTimer()
@@ -76,7 +81,8 @@ func execute(c *Client, held *lease, w http.ResponseWriter, r *http.Request, nex
 		}
 		defer release()
 		if cause := recover(); cause != nil && cause != http.ErrAbortHandler {
-			c.protocol.log.Error("oncegate: panic", "cause", cause, "stack", string(debug.Stack()))
+			c.protocol.log.Error("oncegate: panic", "key", r.Header.Get("Idempotency-Key"),
+				"after_response", e.rest != nil, "cause", cause, "stack", string(debug.Stack()))
 		}
 		switch {
 		case e.rest == nil:
@@ -115,7 +121,8 @@ func (e *execution) begin(status int) {
 
 	// The 503 of an inner TimeoutHandler would release the key while the handler still runs.
 	isTimeout := status == http.StatusServiceUnavailable && hosts.MayBeOfTimeoutHandler(log, stack)
-	gaveUp := status >= http.StatusBadRequest && e.isInterrupted()
+	// An outer timeout layer that has responded may also write its failure to gin's context.
+	gaveUp := status >= http.StatusBadRequest && (e.isInterrupted() || hosts.WasBypassed(e.writer))
 	e.mayBeRunning = e.mayBeRunning || isTimeout || gaveUp
 }
 
@@ -167,7 +174,9 @@ func (e *execution) Unwrap() http.ResponseWriter { return e.writer }
 
 func (e *execution) finish(hasReturned bool) {
 	hasReturned = hasReturned && !e.handler.HasPanicked.Load()
-	gaveUp := e.status == 0 && e.isInterrupted() || hosts.WasBypassed(e.writer)
+	// A success that came through this writer counts even if an outer timeout layer has responded.
+	isOwnSuccess := e.status != 0 && e.status < http.StatusBadRequest && !e.isInGinChain
+	gaveUp := e.status == 0 && e.isInterrupted() || !isOwnSuccess && hosts.WasBypassed(e.writer)
 	e.beginByDefault()
 	if e.status < http.StatusBadRequest && e.handler.HasReturnedError() {
 		e.hasFailed = true

@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"unicode/utf8"
 
 	"oncegate/internal/core"
@@ -124,6 +125,8 @@ func (m Middleware) protect(
 		// JSON would give different callers the same name.
 		err = errors.New("the caller's ID is not valid UTF-8")
 	}
+	end := sync.OnceFunc(m.Client.protocol.inFlight.begin())
+	defer end()
 	var held *lease
 	var decided decision
 	if err == nil {
@@ -143,6 +146,7 @@ func (m Middleware) protect(
 	case held != nil:
 		hosts.RunProtected(func() { execute(m.Client, held, w, r, next) })
 	case decided.State == "pass":
+		end() // It has no outcome to report.
 		decided.Headers.setOn(w.Header())
 		next.ServeHTTP(w, r)
 	default:

@@ -20,6 +20,7 @@ type protocol struct {
 	prefix                  string
 	timeout, requestTimeout time.Duration
 	recovery                *recovery
+	inFlight                *inFlight
 	log                     *slog.Logger
 }
 

@@ -2,11 +2,14 @@ package oncegate
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
+	"reflect"
 	"time"
 
 	"oncegate/internal/core"
+	"oncegate/internal/hosts"
 )
 
 // An Option overrides one of the operation's settings, or sets the error policy.
@@ -59,6 +62,9 @@ type Outcome[T any] struct {
 // result, so it sees what a replay would. If the work succeeded but its result was not stored, Run
 // returns both the result and an error.
 //
+// A function, an iterator or a channel is no result, because its work may not have happened. Such a
+// type fails with [ErrRejected], and such a value in another type leaves the outcome unknown.
+//
 // An error or a panic of the work leaves the outcome unknown, unless the error is [NothingSent] or
 // a [FinalError]. If ctx ends before the work starts, the key is released. Once the work has
 // started, its outcome is reported regardless of ctx.
@@ -75,6 +81,12 @@ func Execute[K Key, T any](
 	ctx context.Context, client *Client, operation string, key K, payload any,
 	work func(context.Context, *Grant) (T, error), options ...Option,
 ) (Outcome[T], error) {
+	if kind := reflect.TypeFor[T](); core.IsDeferredType(kind) {
+		return Outcome[T]{}, errorf(ErrRejected, "the result type %s is "+deferredAdvice, kind)
+	}
+	client.warnInTransaction(operation)
+	defer client.protocol.inFlight.begin()()
+
 	j := newJob(client.protocol, operation, options)
 	ctx, slot := core.NewWorkerSlot(ctx, j.journal.core())
 	held, decided, err := j.begin(ctx, keyText(key), payload)
@@ -100,12 +112,30 @@ func Execute[K Key, T any](
 		isClassified = true
 		return Outcome[T]{}, fail(held, err)
 	}
+	// Marshalers with pointer receivers need an addressable value.
+	encoded, invalid := core.Marshal(&value)
+	if invalid != nil {
+		if kind := core.DeferredIn(&value); kind != nil {
+			return Outcome[T]{}, errorf(ErrWork, "the result has a %s, "+deferredAdvice, kind)
+		}
+	}
 	if err := held.finishAttempt(http.StatusOK); err != nil {
 		return Outcome[T]{}, err
 	}
-	value, err = store(held, value)
+	value, err = store(held, value, encoded, invalid)
 	isClassified = true
 	return Outcome[T]{Value: value}, err
+}
+
+const deferredAdvice = "work that may not have happened; finish it, and return its result"
+
+// warnInTransaction does not refuse the run, which is correct if its work only calls a provider.
+func (c *Client) warnInTransaction(operation string) {
+	if hosts.CurrentStack().IsInTransaction() {
+		core.WarnOnce(c.protocol.log, fmt.Sprintf("the operation %q runs inside a transaction, "+
+			"whose rollback would undo the work's writes but keep its stored result; let the work "+
+			"commit its own transaction, or use a journal step", operation))
+	}
 }
 
 // job is a claim for a function call.
@@ -160,12 +190,10 @@ func replay[T any](decided decision) (value T, err error) {
 	return decoded, nil
 }
 
-// store completes the key, without the result if that cannot be stored.
-func store[T any](held *lease, value T) (T, error) {
+// store completes the key, without the result if that is invalid or cannot be stored.
+func store[T any](held *lease, value T, encoded json.RawMessage, invalid error) (T, error) {
 	var outcomes []object
 	var decoded T
-	// Marshalers with pointer receivers need an addressable value.
-	encoded, invalid := core.Marshal(&value)
 	if invalid == nil {
 		outcomes = []object{{"json": encoded}}
 	}

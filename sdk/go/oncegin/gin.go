@@ -90,8 +90,13 @@ func (restOfChain) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	c.Writer = &writer{ResponseWriter: outer, target: w, status: outer.Status(), size: unwritten}
+	own := &writer{ResponseWriter: outer, target: w, status: outer.Status(), size: unwritten}
+	c.Writer = own
 	defer func() { c.Writer = outer }()
 	observeNext(c)
-	c.Writer.WriteHeaderNow()
+
+	// Handlers that give up at their deadline often return in silence, which is then no success.
+	if own.hasStatus || r.Context().Err() == nil && !outer.Written() {
+		c.Writer.WriteHeaderNow()
+	}
 }

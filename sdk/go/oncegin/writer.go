@@ -17,6 +17,8 @@ type writer struct {
 	target http.ResponseWriter
 	status int
 	size   int
+	// hasStatus is set once a handler has chosen the status.
+	hasStatus bool
 }
 
 func (w *writer) Header() http.Header         { return w.target.Header() }
@@ -31,6 +33,7 @@ func (w *writer) WriteHeader(status int) {
 		w.target.WriteHeader(max(status, w.status))
 	} else if status > 0 {
 		w.status = status
+		w.hasStatus = true
 	}
 }
 

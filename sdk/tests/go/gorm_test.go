@@ -81,6 +81,33 @@ func TestGORMModelIsRefusedBeforeTheWork(t *testing.T) {
 	}
 }
 
+func TestGORMTransactionAroundRunIsWarnedOfOnceForEachOperation(t *testing.T) {
+	_, db := newBookings(t, "outer_bookings")
+	var log strings.Builder
+	// The warning precedes the claim, so this client needs no cluster.
+	client := must(oncegate.New(oncegate.Config{
+		Endpoints: []string{"http://127.0.0.1:1"},
+		APIKey:    "dev",
+		Logger:    slog.New(slog.NewTextHandler(&log, nil)),
+	}))
+	ended, cancel := context.WithCancel(background)
+	cancel()
+	pay := func(context.Context, *oncegate.Grant) (int, error) { return 7, nil }
+	payItem := func(context.Context, *oncegate.Grant, int) (int, error) { return 7, nil }
+
+	_, _ = oncegate.Run(ended, client, "outside", 1, 1, pay)
+	expect(t, log.String(), "")
+	for range 2 {
+		_ = db.Transaction(func(*gorm.DB) error {
+			items := []oncegate.Item[int, int]{{Key: 1}}
+			oncegate.RunBatch(ended, client, "refunds", items, payItem)
+			_, err := oncegate.Run(ended, client, "payouts", 1, 1, pay)
+			return err
+		})
+	}
+	expect(t, strings.Count(log.String(), "runs inside a transaction"), 2)
+}
+
 func TestGORMRefusalIsLoggedButARejectionIsARollback(t *testing.T) {
 	j, db := newBookings(t, "rejected_bookings")
 	var log strings.Builder

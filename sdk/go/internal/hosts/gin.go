@@ -51,8 +51,11 @@ type GinChainKey struct{}
 
 // MayBeInGinChain reports whether the request has met such an adapter, here or further out.
 func MayBeInGinChain(w http.ResponseWriter, r *http.Request) bool {
-	return r.Context().Value(GinChainKey{}) != nil || IsInGinChain(w)
+	return HasGinChain(r) || IsInGinChain(w)
 }
+
+// HasGinChain reports whether the request has passed such an adapter.
+func HasGinChain(r *http.Request) bool { return r.Context().Value(GinChainKey{}) != nil }
 
 // IsInGinChain reports whether the caller is such an adapter, which goes on to call c.Next.
 func IsInGinChain(w http.ResponseWriter) bool {
@@ -88,7 +91,7 @@ func failureAfterGinChain(h *core.HandlerState, status int) error {
 	return nil
 }
 
-// WasBypassed reports whether gin's handlers have responded past the writer that they were given.
+// WasBypassed reports whether a gin handler or an outer middleware has responded past our writer.
 func WasBypassed(w http.ResponseWriter) bool {
 	own, isOfGin := w.(GinWriter)
 	return isOfGin && own.Written()

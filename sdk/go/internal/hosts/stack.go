@@ -59,10 +59,13 @@ func probePanic() (isShown bool) {
 	panic("oncegate: a test of the stack")
 }
 
+// IsInTransaction reports whether a database library is running a function in a transaction.
+func (s CallStack) IsInTransaction() bool { return s.Has(transactionFrames...) }
+
 // Place implements [core.Goroutines].
 func (All) Place() core.Place {
 	stack := CurrentStack()
-	place := core.Place{IsInTransaction: stack.Has(transactionFrames...)}
+	place := core.Place{IsInTransaction: stack.IsInTransaction()}
 	for _, name := range stack {
 		if name == workFrame {
 			place.Depth++
