@@ -36,6 +36,8 @@
     <tomcat.version>10.1.55</tomcat.version>
     <stripe.version>31.1.0</stripe.version>
     <grpc.version>1.66.0</grpc.version>
+    <reactor.version>3.7.0</reactor.version>
+    <rxjava.version>3.1.10</rxjava.version>
     <junit.version>5.9.2</junit.version>
     <surefire.version>2.22.2</surefire.version>
   </properties>
@@ -68,6 +70,18 @@
       <groupId>io.grpc</groupId>
       <artifactId>grpc-api</artifactId>
       <version>${grpc.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>io.projectreactor</groupId>
+      <artifactId>reactor-core</artifactId>
+      <version>${reactor.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>io.reactivex.rxjava3</groupId>
+      <artifactId>rxjava</artifactId>
+      <version>${rxjava.version}</version>
       <scope>test</scope>
     </dependency>
     <dependency>

@@ -23,6 +23,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.logging.Logger;
 import java.util.logging.SimpleFormatter;
 import java.util.logging.StreamHandler;
+import java.util.regex.Pattern;
 import oncegate.Attempt;
 import oncegate.FinalException;
 import oncegate.Journal;
@@ -72,6 +73,32 @@ final class DatabaseTest {
       assertEquals(Optional.of("complete; start-over"), attempt.finish(status));
     }
     assertEquals(List.of("charge", "charge", "refund"), shop.provider().calls());
+  }
+
+  @Test
+  void aTransactionAroundRunIsWarnedOfOnceForEachOperation() {
+    var log = new ByteArrayOutputStream();
+    var handler = new StreamHandler(log, new SimpleFormatter());
+    Logger logger = Logger.getLogger("oncegate");
+    logger.addHandler(handler);
+
+    OncegateClient client = OncegateClient.inMemory();
+    var reading = new TransactionTemplate(db.manager);
+    reading.setReadOnly(true);
+    for (String name : List.of("payouts", "payouts", "refunds")) {
+      var inside = client.operation(name, int.class);
+      int paid = db.transactionTemplate.execute(status -> inside.run(name, 1, grant -> 7));
+      assertEquals(7, paid);
+    }
+    reading.execute(status -> client.operation("reads", int.class).run("read", 1, grant -> 7));
+    client.operation("commits", int.class)
+        .run("own", 1, grant -> db.transactionTemplate.execute(status -> 7));
+
+    logger.removeHandler(handler);
+    handler.close();
+    Pattern warning = Pattern.compile("operation (\\w+) runs inside");
+    var warnings = warning.matcher(log.toString()).results();
+    assertEquals(List.of("payouts", "refunds"), warnings.map(it -> it.group(1)).toList());
   }
 
   @Test

@@ -43,7 +43,7 @@ final class Batch<T> {
           Job<T> job = jobs.apply(item);
           prefetch(job.claim());
           starts.add(() -> job.start(grant -> work.run(grant, item.payload())));
-        } catch (IllegalArgumentException invalid) {
+        } catch (IllegalArgumentException | OncegateException invalid) {
           starts.add(() -> CompletableFuture.failedFuture(invalid));
         }
       }
@@ -88,7 +88,7 @@ final class Batch<T> {
     isShuttingDown = true;
     claims.forEach(Claim::cancel);
     Background.await(finished, 2 * protocol.requestTimeout());
-    protocol.drain();
+    protocol.drain(2 * protocol.requestTimeout());
   }
 
   private void unlessShuttingDown(Runnable changeHooks) {

@@ -52,6 +52,11 @@ final class Claim {
     this.tag = tag;
   }
 
+  /** Makes the client's {@code close} wait until the returned action runs. */
+  Runnable holdClient() {
+    return protocol.inFlight().begin();
+  }
+
   /** Starts to claim the key in the background. */
   void prefetch() {
     if (acquisition == null) {

@@ -1,11 +1,13 @@
 package oncegate;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import oncegate.internal.core.Background;
 import oncegate.internal.core.ErrorPolicy;
@@ -21,12 +23,17 @@ import oncegate.internal.hosts.Response;
 /** Runs the application under a grant, and withholds its response until that is durable. */
 final class Execution extends HeldExchange {
   private final Lease lease;
+  private final String key;
+  /** Lets the client close, once the outcome is reported. */
+  private final Runnable end;
   private final long started = System.nanoTime();
   private volatile boolean hasJournalFilter;
 
-  Execution(Lease lease, HttpServletResponse client) {
+  Execution(Lease lease, HttpServletRequest request, HttpServletResponse client, Runnable end) {
     super(client);
     this.lease = lease;
+    this.end = end;
+    key = Objects.requireNonNullElse(request.getHeader("Idempotency-Key"), "in its content");
     lease.grant().slot().seal(); // A handler begins its attempt from the request.
     lease.grant().slot().disclaim();
   }
@@ -53,6 +60,7 @@ final class Execution extends HeldExchange {
     String marker = marker().orElse(null);
     if (!hasBegun && !hasAttempt() && ErrorPolicy.isNothingSent(error, started)) {
       Background.run(lease::release);
+      end.run();
       replace(Response.NOTHING_SENT);
     } else {
       if (marker == null || !Failures.saysElsewhere(marker)) {
@@ -62,6 +70,12 @@ final class Execution extends HeldExchange {
       deliver(isUnfinished ? Map.of("journal", marker) : Map.of(), 0);
     }
     return true;
+  }
+
+  @Override
+  protected void failedAfterReport(Throwable error) {
+    Background.LOG.log(Level.ERROR, "the request with the key " + key + " failed after its outcome"
+        + " was reported; check that its writes were committed", error);
   }
 
   @Override
@@ -123,6 +137,7 @@ final class Execution extends HeldExchange {
       replacement = failure(error, 504, "outcome-unknown", "unknown");
     } finally {
       lease.close();
+      end.run();
     }
     replace(replacement);
     return false;

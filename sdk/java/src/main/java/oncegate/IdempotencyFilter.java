@@ -22,10 +22,12 @@ import oncegate.Claim.Claimed;
 import oncegate.OncegateException.Unavailable;
 import oncegate.internal.core.Ambient;
 import oncegate.internal.core.AttemptSlot;
+import oncegate.internal.core.Background;
 import oncegate.internal.core.ErrorPolicy;
 import oncegate.internal.core.Header;
 import oncegate.internal.core.Json;
 import oncegate.internal.core.Keys;
+import oncegate.internal.core.Platform;
 import oncegate.internal.core.Routes;
 import oncegate.internal.hosts.Headers;
 import oncegate.internal.hosts.Response;
@@ -132,12 +134,18 @@ public final class IdempotencyFilter implements Filter {
 
   private void protect(BufferedRequest request, HttpServletResponse response, FilterChain chain)
       throws IOException, ServletException {
-    Claimed claimed;
+    Claim claim = claim(request);
+    Runnable end = claim.holdClient();
+    Claimed claimed = null;
     try {
-      claimed = claim(request).begin();
+      claimed = claim.begin();
     } catch (Unavailable error) {
       Execution.failure(error, 503, "shard-unavailable", "no").send(response);
       return;
+    } finally {
+      if (claimed == null || claimed.lease() == null) {
+        end.run(); // There is no outcome to report.
+      }
     }
     Headers added = Headers.of(claimed.body().path("headers"));
     if (claimed.body().hasNonNull("journal")) {
@@ -145,7 +153,8 @@ public final class IdempotencyFilter implements Filter {
       request.setHeaders(new Headers(Map.of(Header.NAME, journal)));
     }
     if (claimed.lease() != null) {
-      Execution execution = new Execution(claimed.lease(), response);
+      warnInTransaction();
+      Execution execution = new Execution(claimed.lease(), request, response, end);
       request.setAttribute(EXECUTION, execution);
       request.setHeaders(added);
       execution.start(chain, request);
@@ -154,6 +163,13 @@ public final class IdempotencyFilter implements Filter {
     } else {
       added.setOn(response);
       pass(request, response, chain);
+    }
+  }
+
+  private static void warnInTransaction() {
+    if (Platform.host().mayRollBack()) {
+      Background.warnOnce("IdempotencyFilter runs inside a transaction, whose rollback would undo"
+          + " the handler's writes but keep its stored response; begin the transaction inside it");
     }
   }
 

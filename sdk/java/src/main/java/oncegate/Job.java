@@ -26,6 +26,19 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
 
   /** Runs the work on this thread. Its result is stored in the background. */
   <E extends Exception> CompletableFuture<Outcome<T>> start(Work<T, E> work) throws E {
+    Runnable end = claim.holdClient();
+    try {
+      CompletableFuture<Outcome<T>> outcome = claimAndRun(work);
+      outcome.whenComplete((value, error) -> end.run());
+      return outcome;
+    } catch (Throwable error) {
+      end.run();
+      throw error;
+    }
+  }
+
+  private <E extends Exception> CompletableFuture<Outcome<T>> claimAndRun(Work<T, E> work)
+      throws E {
     Claimed claimed = claim.begin();
     Lease lease = claimed.lease();
     if (lease == null) {
@@ -34,12 +47,7 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
     long started = System.nanoTime();
     Runnable unbind = Ambient.bind(lease.grant().slot());
     try {
-      T result = work.run(lease.grant());
-      Values.checkNotFuture(result);
-      lease.finishAttempt(200).ifPresent(unfinished -> {
-        throw unfinished;
-      });
-      return store(lease, result);
+      return store(lease, work.run(lease.grant()));
     } catch (Throwable error) {
       lease.grant().slot().blame(error);
       fail(lease, error, policy.classify(error, started));
@@ -67,7 +75,7 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
     List<Map<String, Object>> outcomes = new ArrayList<>();
     Supplier<Outcome<T>> stored;
     try {
-      RawValue json = values.encode(result);
+      RawValue json = values.encodeResult(result);
       outcomes.add(Map.of("json", json));
       T decoded = values.decode(Json.bytes(json), resultType);
       stored = () -> new Outcome<>(decoded, false);
@@ -76,6 +84,11 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
         throw unconvertible(error).withResult(result);
       };
     }
+    // Only now has the work ended, because encoding may have drained an iterator.
+    lease.finishAttempt(200).ifPresent(unfinished -> {
+      throw unfinished;
+    });
+
     Supplier<Outcome<T>> outcome = stored;
     return Background.submit(() -> {
       complete(lease, outcomes, result);

@@ -6,6 +6,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import javax.net.ssl.SSLContext;
+import oncegate.Operation.Results;
 import oncegate.internal.core.Keys;
 import oncegate.internal.core.Values;
 
@@ -17,11 +18,14 @@ public final class OncegateClient implements AutoCloseable {
 
   private final Protocol protocol;
   private final Values values;
+  private final boolean hasDefaultMapper;
 
   private OncegateClient(Sender sender, Builder builder) {
     long requestTimeout = builder.requestTimeout.toNanos();
-    protocol = new Protocol(sender, "", builder.timeout.toNanos(), requestTimeout, new Recovery());
-    values = new Values(builder.mapper);
+    long timeout = builder.timeout.toNanos();
+    protocol = new Protocol(sender, "", timeout, requestTimeout, new Recovery(), new InFlight());
+    hasDefaultMapper = builder.mapper == null;
+    values = new Values(hasDefaultMapper ? Values.defaultMapper() : builder.mapper);
   }
 
   /** Starts to configure a client for the cluster's API URLs, which are tried in order. */
@@ -34,7 +38,7 @@ public final class OncegateClient implements AutoCloseable {
    * settings, and leases and records never expire. It does not serve {@link IdempotencyFilter}.
    */
   public static OncegateClient inMemory() {
-    return inMemory(Values.defaultMapper());
+    return new OncegateClient(new InMemorySender(), builder(List.of(), ""));
   }
 
   /** Like {@link #inMemory()}, with the application's mapper. */
@@ -49,19 +53,21 @@ public final class OncegateClient implements AutoCloseable {
 
   /** Returns an operation whose results have the given class. */
   public <T> Operation<T> operation(String name, Class<T> result) {
-    return new Operation<>(protocol, values, name, result);
+    return new Operation<>(protocol, new Results(values, result, hasDefaultMapper), name);
   }
 
   /** Returns an operation whose results have a generic type, such as {@code List<Receipt>}. */
   public <T> Operation<T> operation(String name, TypeReference<T> result) {
-    return new Operation<>(protocol, values, name, result.getType());
+    return new Operation<>(protocol, new Results(values, result.getType(), hasDefaultMapper), name);
   }
 
-  /** Waits up to two request timeouts for unused claims to be released. Call it before exiting. */
+  /**
+   * Waits up to two request timeouts for runs and protected requests to end, and for unused claims
+   * to be released. Call it before exiting, and not from their work.
+   */
   @Override
   public void close() {
-    protocol.drain();
-    protocol.recovery().stop();
+    protocol.close();
   }
 
   Protocol protocol() {
@@ -75,7 +81,8 @@ public final class OncegateClient implements AutoCloseable {
     private Duration timeout = Duration.ofSeconds(30);
     private Duration requestTimeout = Duration.ofSeconds(4);
     private SSLContext sslContext;
-    private ObjectMapper mapper = Values.defaultMapper();
+    /** Null stands for the default mapper. */
+    private ObjectMapper mapper;
 
     private Builder(List<String> endpoints, String apiKey) {
       this.endpoints = endpoints;

@@ -5,9 +5,11 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import oncegate.internal.core.Background;
 import oncegate.internal.core.ErrorPolicy;
 import oncegate.internal.core.Json;
 import oncegate.internal.core.Keys;
+import oncegate.internal.core.Platform;
 import oncegate.internal.core.Values;
 
 /**
@@ -21,29 +23,29 @@ import oncegate.internal.core.Values;
  */
 public final class Operation<T> {
   private final Protocol protocol;
-  private final Values values;
-  private final Type resultType;
+  private final Results results;
   private final Map<String, Object> name;
   private final Map<String, Object> terms;
   private final ErrorPolicy policy;
   /** Null unless the work declares a journal. */
   private final Journal journal;
 
-  Operation(Protocol protocol, Values values, String name, Type resultType) {
-    this(protocol, values, resultType, Map.of("operation", name), Map.of(), ErrorPolicy.NONE, null);
+  /** How an operation converts its values. */
+  record Results(Values values, Type type, boolean hasDefaultMapper) {}
+
+  Operation(Protocol protocol, Results results, String name) {
+    this(protocol, results, Map.of("operation", name), Map.of(), ErrorPolicy.NONE, null);
   }
 
   private Operation(
       Protocol protocol,
-      Values values,
-      Type resultType,
+      Results results,
       Map<String, Object> name,
       Map<String, Object> terms,
       ErrorPolicy policy,
       Journal journal) {
     this.protocol = protocol;
-    this.values = values;
-    this.resultType = resultType;
+    this.results = results;
     this.name = name;
     this.terms = terms;
     this.policy = policy;
@@ -53,7 +55,7 @@ public final class Operation<T> {
   /** Declares the journal that the work begins, as {@code journal = "required"} demands. */
   public Operation<T> journal(Journal declared) {
     Objects.requireNonNull(declared, "declared");
-    return new Operation<>(protocol, values, resultType, name, terms, policy, declared);
+    return new Operation<>(protocol, results, name, terms, policy, declared);
   }
 
   /** Overrides the operation's lease. */
@@ -76,7 +78,10 @@ public final class Operation<T> {
     return copy(Json.with(name, Map.of("sub_account", List.of(fields))), terms, policy);
   }
 
-  /** Treats an exception class like {@link NothingSentException}. The closest class decides. */
+  /**
+   * Treats an exception class like {@link NothingSentException}, so it must prove that nothing was
+   * sent, which a {@link java.net.ConnectException} does not. The closest class decides.
+   */
   public Operation<T> releaseOn(Class<? extends Exception> type) {
     return copy(name, terms, policy.with(type, NothingSentException::new));
   }
@@ -88,7 +93,9 @@ public final class Operation<T> {
 
   /**
    * Calls the work on this thread unless the key has run, and returns the result. The first caller
-   * also gets the decoded result, so it sees what a replay would.
+   * also gets the decoded result, so it sees what a replay would. A result that only describes
+   * work, such as a future, a publisher or a stream, leaves the outcome unknown. The default mapper
+   * refuses such a type before the claim.
    *
    * @throws E from the work, which leaves the outcome unknown unless the policy says otherwise
    * @throws FinalException if the work failed with one, now or earlier
@@ -124,10 +131,21 @@ public final class Operation<T> {
   }
 
   private Job<T> job(Protocol calls, Object key, Object payload) {
+    Values values = results.values();
+    // An application's mapper may have a serializer for the class that the work returns.
+    if (results.hasDefaultMapper()) {
+      values.checkResultType(results.type());
+    }
+    if (Platform.host().mayRollBack()) {
+      Background.warnOnce("the operation " + name.get("operation") + " runs inside a transaction,"
+          + " whose rollback would undo the work's writes but keep its stored result; let the work"
+          + " commit its own transaction, or use a journal step");
+    }
+
     List<Map<String, Object>> names =
         Keys.forms(key).stream().map(form -> Json.with(name, Map.of("key", form))).toList();
     Map<String, Object> content = Json.with(terms, Map.of("payload", values.payload(payload)));
-    return new Job<>(new Claim(calls, names, content, "", ""), values, resultType, policy);
+    return new Job<>(new Claim(calls, names, content, "", ""), values, results.type(), policy);
   }
 
   private Operation<T> withTerm(String term, String value) {
@@ -136,7 +154,7 @@ public final class Operation<T> {
 
   private Operation<T> copy(
       Map<String, Object> newName, Map<String, Object> newTerms, ErrorPolicy newPolicy) {
-    return new Operation<>(protocol, values, resultType, newName, newTerms, newPolicy, journal);
+    return new Operation<>(protocol, results, newName, newTerms, newPolicy, journal);
   }
 
   /** The work of a key. */

@@ -11,7 +11,12 @@ import oncegate.internal.core.Json;
 
 /** Makes the calls of the claims API. The prefix selects the middleware calls. */
 record Protocol(
-    Sender sender, String prefix, long timeout, long requestTimeout, Recovery recovery) {
+    Sender sender,
+    String prefix,
+    long timeout,
+    long requestTimeout,
+    Recovery recovery,
+    InFlight inFlight) {
   static final long SECOND = Background.SECOND;
   private static final int REQUEST_MAX = 2 << 20;
 
@@ -24,11 +29,11 @@ record Protocol(
 
   Protocol batching() {
     Sender batching = sender instanceof HttpSender ? new BatchingSender(sender) : sender;
-    return new Protocol(batching, prefix, timeout, requestTimeout, recovery);
+    return new Protocol(batching, prefix, timeout, requestTimeout, recovery, inFlight);
   }
 
   Protocol forMiddleware() {
-    return new Protocol(sender, "/http", timeout, requestTimeout, recovery);
+    return new Protocol(sender, "/http", timeout, requestTimeout, recovery, inFlight);
   }
 
   Decision call(String path, Map<String, ?> body, long limit) {
@@ -66,10 +71,21 @@ record Protocol(
     }
   }
 
+  /** Waits for the outcomes of runs and requests, and then for releases, within one limit. */
+  void close() {
+    long deadline = System.nanoTime() + 2 * requestTimeout;
+    if (!inFlight.await(deadline)) {
+      Background.LOG.log(
+          Level.WARNING, "some runs or requests have not ended, so keys may become indeterminate");
+    }
+    drain(deadline - System.nanoTime());
+    recovery.stop();
+  }
+
   /** Gives unused claims a last chance to be released. */
-  void drain() {
+  void drain(long limit) {
     try {
-      recovery.await(null, 2 * requestTimeout);
+      recovery.await(null, limit);
     } catch (Unavailable error) {
       Background.LOG.log(Level.WARNING, "keys may become indeterminate", error);
     }

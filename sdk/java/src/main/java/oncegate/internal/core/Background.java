@@ -23,9 +23,9 @@ public final class Background {
   /** Has a thread per call in flight, so a renewal never waits behind new claims. */
   public static final ExecutorService CALLS = Executors.newCachedThreadPool(Background::daemon);
 
-  /** The warnings that were logged. They depend on the code, and never on a request. */
   /** A step's warning can have names that come from data. */
   private static final int WARNINGS_MAX = 1000;
+  /** The warnings that were logged. */
   private static final Set<String> WARNINGS = ConcurrentHashMap.newKeySet();
 
   private Background() {}

@@ -59,6 +59,12 @@ public interface Host {
   /** Returns whether a library converts this class to JSON by itself. */
   boolean hasOwnJson(Class<?> type);
 
+  /** Returns whether a library's class describes work that runs only when somebody subscribes. */
+  boolean isLazy(Class<?> type);
+
+  /** Returns whether this thread is in a transaction whose rollback could still undo writes. */
+  boolean mayRollBack();
+
   /** The connections of a pool that are in use, and the most that it opens. */
   record Usage(int active, int size) {}
 

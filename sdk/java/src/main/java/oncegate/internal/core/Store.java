@@ -106,8 +106,7 @@ public record Store(
   }
 
   String encode(Object result) {
-    Values.checkNotFuture(result);
-    return values.encode(result).rawValue().toString();
+    return values.encodeResult(result).rawValue().toString();
   }
 
   private void repair(String key, String statement, Map<String, String> step) {

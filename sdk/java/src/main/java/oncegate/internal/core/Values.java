@@ -35,8 +35,6 @@ import java.util.HexFormat;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
-import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Future;
 import java.util.function.Function;
 
 /** Converts the application's payloads and results. */
@@ -44,10 +42,12 @@ public final class Values {
   private final ObjectMapper results;
   private final ObjectMapper payloads;
   private final ResultTypes resultTypes;
+  private final DeferredWork deferred;
 
   public Values(ObjectMapper mapper) {
     results = mapper;
     resultTypes = new ResultTypes(mapper);
+    deferred = new DeferredWork(mapper);
     // Equal payloads must have equal JSON in every process, and different ones different JSON.
     SimpleModule comparable = new SimpleModule("oncegate-payloads");
     write(comparable, Optional.class, it -> ((Optional<?>) it).orElse(null));
@@ -76,11 +76,9 @@ public final class Values {
         .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES);
   }
 
-  public static void checkNotFuture(Object result) {
-    if (result instanceof Future<?> || result instanceof CompletionStage<?>) {
-      throw Failures.create(
-          FailureKind.SETTLED, "the work returned a future; it must wait for its result");
-    }
+  /** Throws a {@link Failure} if every result of this type would be deferred work. */
+  public void checkResultType(Type type) {
+    deferred.checkType(results.constructType(type));
   }
 
   public Values with(SimpleModule module) {
@@ -102,6 +100,17 @@ public final class Values {
 
   public RawValue encode(Object value) {
     return new RawValue(text(results, value));
+  }
+
+  /** Like {@link #encode}, but throws a {@link Failure} if the work may not have happened. */
+  public RawValue encodeResult(Object result) {
+    DeferredWork.checkNotFuture(result);
+    try {
+      return new RawValue(text(deferred.refusingMapper(), result));
+    } catch (IllegalArgumentException error) {
+      deferred.checkFailedEncoding(result, error);
+      throw error;
+    }
   }
 
   public <T> T decode(byte[] json, Type type) {

@@ -51,6 +51,9 @@ public abstract class HeldExchange implements AsyncListener {
   /** Takes a denial. Returns false to leave the response to the filter that translates it. */
   protected abstract boolean denied(Denial denial) throws IOException;
 
+  /** Takes an exception that the application has thrown when it could no longer count. */
+  protected void failedAfterReport(Throwable error) {}
+
   AsyncContext async() {
     return async;
   }
@@ -66,6 +69,10 @@ public abstract class HeldExchange implements AsyncListener {
     try {
       chain.doFilter(request, response);
     } catch (IOException | ServletException | RuntimeException | Error error) {
+      // An IOException then usually means that the client has left during a large response.
+      if (isReported.get() && !(error instanceof IOException)) {
+        failedAfterReport(error);
+      }
       boolean hasFailed = Host.countsAsFailure(Platform.host().failed(error))
           || held.isCommitted() || suspensions != before;
       boolean isHandled =

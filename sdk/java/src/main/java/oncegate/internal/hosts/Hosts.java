@@ -89,4 +89,14 @@ public class Hosts implements Host {
   public boolean hasOwnJson(Class<?> type) {
     return StripeObjects.isStripes(type);
   }
+
+  @Override
+  public boolean isLazy(Class<?> type) {
+    return LazyTypes.isLazy(type);
+  }
+
+  @Override
+  public boolean mayRollBack() {
+    return Spring.isUndecided() && !Spring.isReadOnly();
+  }
 }
