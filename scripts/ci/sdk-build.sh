@@ -85,6 +85,7 @@ go_package() (
     python3 ../foreign_skips.py go test -v -vet=off ../../go ../../go/internal/*/
     go build -o "$work/go-driver"
     go build -o "$work/go-shop" ./shop
+    go build -o "$work/go-hosted" ./hosted
     go test -vet=off -c -o "$work/go-driver.test"
     local pq=github.com/lib/pq version
     version=$(go list -m -f '{{.Version}}' $pq)

@@ -63,7 +63,13 @@ require oncegate/oncegin v0.0.0
 
 require oncegate/oncegorm v0.0.0
 
-require oncegate/oncepgx v0.0.0
+require (
+	github.com/aws/aws-lambda-go v1.41.0
+	github.com/awslabs/aws-lambda-go-api-proxy v0.16.2
+	github.com/gin-contrib/timeout v1.2.1
+	github.com/go-chi/chi/v5 v5.5.0
+	oncegate/oncepgx v0.0.0
+)
 
 replace (
 	oncegate => ../../go
