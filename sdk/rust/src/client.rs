@@ -8,6 +8,8 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 
 use crate::batcher::{Batcher, ITEMS_MAX};
 use crate::key::spellings;
@@ -66,6 +68,7 @@ impl Client {
             timeout: Duration::from_secs(30),
             request_timeout: Duration::from_secs(4),
             recovery: Arc::default(),
+            in_flight: watch::Sender::new(()),
         };
         Self { protocol, terms: json!({}), sub_account: None }
     }
@@ -140,6 +143,7 @@ impl Client {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, BoxError>>,
     {
+        let _in_flight = self.protocol.in_flight.subscribe();
         let key = key.to_string();
         let payload = serde_json::to_value(payload).map_err(Error::invalid)?;
         let lease = match self.claim(operation, key, payload).await? {
@@ -240,10 +244,18 @@ impl Client {
         results
     }
 
-    /// Waits briefly for unused claims to be released. Call it before the runtime shuts down.
+    /// Waits up to two request timeouts for runs and protected requests to end, and for unused
+    /// claims to be released. Call it before the runtime shuts down, and not from their work.
     pub async fn close(&self) {
         let limit = self.protocol.request_timeout.saturating_mul(2);
-        if let Err(error) = self.protocol.released(None, limit).await {
+        let started = Instant::now();
+        // A server's graceful shutdown does not wait for a request whose client has left.
+        if timeout(limit, self.protocol.in_flight.closed()).await.is_err() {
+            tracing::warn!("some runs or requests have not ended; keys may become indeterminate");
+        }
+
+        let left = limit.saturating_sub(started.elapsed());
+        if let Err(error) = self.protocol.released(None, left).await {
             tracing::warn!(%error, "keys may become indeterminate");
         }
     }

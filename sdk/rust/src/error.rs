@@ -11,6 +11,9 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Return this from the work if it had no effect. The key is released and can run again.
 ///
+/// A refused connection is no proof of that, because an HTTP client may have been resending a
+/// request or following a redirect.
+///
 /// Behind the middleware, it can be an axum handler's response or a service's error.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]

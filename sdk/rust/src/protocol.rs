@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::batcher::{self, Batcher};
@@ -30,6 +31,8 @@ pub(crate) struct Protocol {
     pub(crate) timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) recovery: Arc<Recovery>,
+    /// Has a receiver for each run or protected request that has yet to report its outcome.
+    pub(crate) in_flight: watch::Sender<()>,
 }
 
 /// What identifies a claim.

@@ -1,14 +1,18 @@
 //! What the client sends to a scripted server. The shared scenarios are in `sdk/tests`.
 
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
 use axum::routing::post;
 use axum::{Json, Router};
 use http::{HeaderMap, Request, Uri};
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
-use tokio::sync::mpsc;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, mpsc};
 use tower::Service;
 
-use crate::{BoxError, Client, Error, FinalError, IdempotencyLayer, NothingSent};
+use crate::{BoxError, Client, Error, FinalError, Grant, IdempotencyLayer, NothingSent};
 
 const JOURNAL: &str = "idempotency-journal";
 
@@ -81,4 +85,62 @@ async fn middleware_reports_the_authority_apart_from_the_headers() {
     app.call(request.body(String::new()).unwrap()).await.unwrap();
     let (uri, claim) = calls.try_recv().unwrap();
     assert_eq!((uri.query(), &claim["headers"]), (Some("authority=shop.example"), &json!([])));
+}
+
+#[tokio::test]
+async fn close_waits_for_a_request_whose_client_has_left() {
+    let (client, mut calls) = scripted(granted()).await;
+    let started = Arc::new(Notify::new());
+    let finish = Arc::new(Notify::new());
+    let signals = (Arc::clone(&started), Arc::clone(&finish));
+    let handler = move || async move {
+        signals.0.notify_one();
+        signals.1.notified().await;
+    };
+    let layer = IdempotencyLayer::new(client.clone(), |_| None);
+    let mut app: Router = Router::new().route("/orders", post(handler)).layer(layer);
+    tokio::select! {
+        _ = app.call(Request::post("/orders").body(String::new()).unwrap()) => panic!("too early"),
+        () = started.notified() => {}
+    }
+
+    finish.notify_one();
+    client.close().await;
+    let _claim = calls.try_recv();
+    assert_eq!(calls.try_recv().unwrap().0.path(), "/v1/claims/http/complete");
+}
+
+#[tokio::test]
+async fn close_gives_up_on_work_that_does_not_end() {
+    let client = Client::in_memory().request_timeout(Duration::from_millis(10));
+    let run = client.run("jobs", "k", 1, |_| pending::<Result<(), BoxError>>());
+    tokio::select! {
+        biased;
+        _ = run => panic!("the work cannot end"),
+        () = client.close() => {}
+    }
+}
+
+/// The README releases a key only before the call, so a refusal after a payment keeps it.
+#[tokio::test]
+async fn readme_rule_keeps_the_key_of_a_provider_that_pays_and_dies() {
+    let readme = include_str!("../README.md");
+    let guard = "if grant.is_lease_lost() {\n                return Err(NothingSent(";
+    assert!(readme.contains(guard) && readme.matches("NothingSent(").count() == 1);
+
+    let client = Client::in_memory();
+    let provider = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = provider.local_addr().unwrap();
+    let pay = |grant: Grant| async move {
+        if grant.is_lease_lost() {
+            return Err(NothingSent("too late to start".into()).into());
+        }
+        let _paid = TcpStream::connect(address).await?;
+        drop(provider);
+        TcpStream::connect(address).await?; // A resend, or the target of a redirect.
+        Ok(())
+    };
+    assert!(matches!(client.run("payouts", "k", 1, pay).await, Err(Error::Work(_))));
+    let again = client.run("payouts", "k", 1, |_| async { Ok(()) }).await;
+    assert!(matches!(again, Err(Error::Indeterminate(_))));
 }
