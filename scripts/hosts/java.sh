@@ -8,7 +8,7 @@ jdk=$ONCEGATE_TOOLS/java-21
 [[ -x $jdk/bin/java ]] || micromamba create --quiet -y -p "$jdk" -c conda-forge openjdk=21
 
 # Without these libraries, Boot configures neither a database nor a login.
-unused='security|jpa|jdbc|hibernate|Hikari|spring-(data|orm|tx)'
+unused='security|jpa|jdbc|hibernate|Hikari|spring-(data|orm)'
 path=$(grep -Ev "/[^/]*($unused)[^/]*$" "$ONCEGATE_TOOLS/java/boot3" | tr '\n' :)$work/java/oncegate.jar
 javac -Xlint:all,-path,-classfile -Werror -parameters -cp "$path" -d "$work/java/hosted-classes" \
     "$work"/sdk/tests/java/hosted/*.java

@@ -4,8 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"log"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 )
@@ -87,6 +89,21 @@ func TestResponseOfARecoveringMiddlewareIsNotStored(t *testing.T) {
 		panic("planned")
 	})
 	expect(t, status, 0)
+}
+
+func TestPanicAfterALargeResponseIsLoggedWithItsKey(t *testing.T) {
+	var logged strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged)
+	defer func() {
+		expect(t, recover(), http.ErrAbortHandler)
+		expect(t, strings.Contains(logged.String(), "key=order-7 after_response=true"), true)
+	}()
+	serveGranted(background, func(w http.ResponseWriter, r *http.Request) {
+		r.Header.Set("Idempotency-Key", "order-7")
+		_, _ = w.Write(make([]byte, bodyMax+1))
+		panic("the commit has failed")
+	})
 }
 
 func TestJournalOutsideTheMiddlewareIsRefused(t *testing.T) {

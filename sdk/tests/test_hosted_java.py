@@ -1,10 +1,13 @@
 """Spring Boot's timeouts and virtual threads. The application is in java/hosted."""
 
 import os
+import subprocess
+from contextlib import suppress
 from pathlib import Path
 
+import httpx
 import pytest
-from harness import Cluster, http
+from harness import TIMEOUT, Cluster, http, wait_for
 from host_harness import LEFT_UNKNOWN, PAID_ONCE
 
 ARGUMENTS = Path(os.environ["JAVA_DRIVER"]).with_name("arguments-hosted")
@@ -23,17 +26,29 @@ def spring(*settings, java="java"):
     return [java, f"@{ARGUMENTS}", *SETTINGS, *settings]
 
 
-def test_virtual_threads(start_host):
+def virtual(*settings):
     java = Path(os.environ["ONCEGATE_TOOLS"]) / "java-21/bin/java"
-    host = start_host(spring("--style=virtual", "--spring.threads.virtual.enabled=true", java=java))
+    return spring("--style=virtual", "--spring.threads.virtual.enabled=true", *settings, java=java)
+
+
+def test_virtual_threads(start_host):
+    host = start_host(virtual())
     assert host.retry() == host.another_body() == host.timeout() == host.shutdown() == PAID_ONCE
 
 
-def test_close_waits_if_the_server_does_not(start_host):
-    settings = ["--style=virtual", "--spring.threads.virtual.enabled=true"]
-    java = Path(os.environ["ONCEGATE_TOOLS"]) / "java-21/bin/java"
-    host = start_host(spring(*settings, "--server.shutdown=immediate", java=java))
-    assert host.shutdown() == PAID_ONCE
+def test_close_waits_if_the_server_does_not(start_host, key):
+    host = start_host(virtual("--server.shutdown=immediate"))
+    host.start()
+    with host.provider.holding(key):
+        host.pay_and_leave(key)
+        host.process.terminate()
+        # Tomcat itself waits for 2 seconds.
+        with pytest.raises(subprocess.TimeoutExpired):
+            host.process.wait(5)
+    host.process.wait(TIMEOUT)
+    host.close()
+    host.start()
+    assert host.counts(key) == PAID_ONCE
 
 
 @pytest.mark.parametrize(
@@ -43,6 +58,18 @@ def test_async_timeout_leaves_the_outcome_unknown(start_host, settings, path):
     host = start_host(spring(*settings), path=path)
     assert host.retry() == host.another_body() == host.shutdown() == PAID_ONCE
     assert host.timeout(has_layer=True) == LEFT_UNKNOWN
+
+
+def test_transaction_around_the_filter_and_a_late_failure_are_logged(start_host, tmp_path, key):
+    log = tmp_path / "log"
+    with log.open("w") as output:
+        host = start_host(spring("--style=late-failure", "--outer-transaction=on"), stdout=output)
+        host.start()
+        for sent in (key, f"{key}-2"):
+            with suppress(httpx.TransportError):  # The container aborts the response.
+                host.pay(sent)
+    wait_for(lambda: f"the key {key}-2 failed after its outcome was reported" in log.read_text())
+    assert log.read_text().count("IdempotencyFilter runs inside a transaction") == 1
 
 
 def test_or_timeout_needs_the_line_of_policy(start_host):

@@ -2,6 +2,8 @@ package hosted;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
+import jakarta.servlet.http.HttpServletResponse;
+import java.io.IOException;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -51,7 +53,7 @@ public class Hosted {
   }
 
   @PostMapping({"/pay", "/money"})
-  Object pay(@RequestBody String payment) {
+  Object pay(@RequestBody String payment, HttpServletResponse response) throws IOException {
     long limit = Long.parseLong(System.getenv("TIMEOUT_MS"));
     return switch (style) {
       case "async" -> charge(payment);
@@ -62,7 +64,11 @@ public class Hosted {
         }
         yield charge(payment).join();
       }
-      default -> charge(payment).join();
+      case "late-failure" -> {
+        response.getOutputStream().write(new byte[2 << 20]); // Too large to be held back.
+        throw new IllegalStateException("the commit has failed");
+      }
+      default -> throw new IllegalArgumentException(style);
     };
   }
 
