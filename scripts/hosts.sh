@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests the clients inside real servers, serverless adapters and timeout layers. CI runs one case of
 # sdk/tests/test_hosted_*.py for each class of fault, and this script runs them all. It needs what
-# scripts/sdk.sh needs, and a C compiler.
+# scripts/sdk.sh needs, a C compiler, and micromamba for JDK 21.
 #
 # After the build, `scripts/hosts/LANGUAGE.sh BUILD_DIRECTORY` adds the packages and applications
 # that CI does not need.
