@@ -46,6 +46,7 @@ pub(crate) use policy::admins::Permission;
 pub use policy::cors::Cors;
 pub(crate) use policy::homes::HomePlacement;
 pub use policy::homes::HomeSettings;
+pub(crate) use policy::settings_digest::SettingsDigest;
 pub(crate) use policy::tenant_blocks::TenantBlocks;
 pub(crate) use process::address::{is_loopback, parse_peer_address};
 pub use process::address::{parse_upstream, unreachable_addr};

@@ -14,6 +14,7 @@ pub(crate) mod route_lists;
 pub(super) mod routes;
 mod scopes;
 pub(crate) mod services;
+pub(super) mod settings_digest;
 pub(super) mod tenant_blocks;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -28,6 +29,7 @@ use toml::de::DeTable;
 use self::active::Disabled;
 use self::reserved::is_reserved;
 use self::services::Services;
+use self::settings_digest::SettingsDigest;
 use super::OperationSettings;
 use super::encryption::EncryptionPolicy;
 use super::operation::{former_names, lint};
@@ -209,6 +211,12 @@ fn operations(
             None,
         )),
     };
+    let inherited = defaults_table.unwrap_or(empty);
+    let with_digest = |settings, own: &DeTable<'_>| OperationSettings {
+        digest: SettingsDigest::of(section, &[inherited, own]),
+        ..settings
+    };
+    let unlisted = unlisted.map(|settings| with_digest(settings, empty));
     if let (Some(auth), Some(unlisted)) = (auth, &unlisted) {
         auth::check_headers(section.findings, auth, &[(section.place("defaults"), &unlisted.view)]);
     }
@@ -218,7 +226,10 @@ fn operations(
     let declared = Vec::from_iter(tables.iter().map(former_names::read));
     let mut read: Vec<(Range<usize>, Option<OperationSettings>)> = tables
         .into_iter()
-        .map(|mut table| (table.at.clone(), operation::listed(&mut table)))
+        .map(|mut table| {
+            let settings = operation::listed(&mut table);
+            (table.at.clone(), settings.map(|settings| with_digest(settings, table.table_itself())))
+        })
         .collect();
     former_names::assign(section, services, &declared, &mut read);
     let whole: Vec<(Range<usize>, &Operation)> =

@@ -214,6 +214,14 @@ pub(crate) fn may_follow_execution(status: u16) -> bool {
     status == 408 || status >= 500
 }
 
+/// Whether an error neither declares its outcome, nor is a known proxy's or oncegate's own.
+pub(crate) fn has_only_status(response: &ResponseParts<'_>) -> bool {
+    let encoding = response.headers.get(CONTENT_ENCODING);
+    let body = response.body.and_then(|body| decompress::decode(encoding, body, DECODED_BYTES_MAX));
+    let decoded = ResponseParts { body: body.as_deref(), ..*response };
+    declared_outcome(response.headers).is_none() && evidence::of(&decoded).is_none()
+}
+
 /// The rule for exactly this status, ignoring those for classes.
 pub(crate) fn exact_rule(rules: &StoreRules, status: u16) -> Option<Effect> {
     rules.entries().find(|(statuses, _)| statuses.parse() == Ok(status)).map(|(_, effect)| effect)

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | An entry point shows an [`Advisor`] what has happened | `advisor`; for workers, `jobs` |
 //! | The process counts every write by route | `site`, `counts`, `routes` |
-//! | It also counts each [`Symptom`], and shares all counts in its statistics | `ledger` |
+//! | It also counts each [`Symptom`], and shares all counts in its statistics | `ledger`, `sharing` |
 //! | A reader asks which of a route's counts need attention | `findings` |
 //! | It looks each symptom up under the active policy, and gets an [`Entry`] | `catalogue` |
 //!
@@ -33,6 +33,7 @@ mod responses;
 mod routes;
 mod secrets;
 mod separation;
+mod sharing;
 mod site;
 mod storage;
 mod symptom;

@@ -169,6 +169,10 @@ impl Timer {
         self.allowed = None;
     }
 
+    pub(crate) fn elapsed(&self) -> Duration {
+        (self.tracker.clock)().saturating_sub(self.began)
+    }
+
     /// Discards the sample.
     pub(crate) fn forget(mut self) {
         self.counts = false;
@@ -179,8 +183,7 @@ impl Timer {
 impl Drop for Timer {
     fn drop(&mut self) {
         if self.counts {
-            let took = (self.tracker.clock)().saturating_sub(self.began);
-            self.tracker.took(took, self.allowed);
+            self.tracker.took(self.elapsed(), self.allowed);
         }
     }
 }

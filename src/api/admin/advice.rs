@@ -66,7 +66,7 @@ pub(crate) struct RouteView {
     pub(crate) money: bool,
     /// Whether the route is in shadow mode, whose counts say what enforcement would have done.
     pub(crate) shadow: bool,
-    /// Whether it has a finding or advice.
+    /// Whether a request under its present settings has given it a finding or advice.
     pub(crate) needs_attention: bool,
     pub(crate) findings: Vec<Finding>,
     pub(crate) requests: u64,

@@ -4,7 +4,7 @@
 //! fails only if it is malformed, or if the middleware should resend it.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
@@ -332,9 +332,10 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     };
     finished.read_marker(&api.backend, journal::marker(marker.as_deref())?, api.memory.clone());
     let command = finished.command(&api.backend, api.memory.clone());
+    let took = api.lease_stats.held(&grant.token);
     let decided = submit_outcome(&api, command, is_unverified, call.deadline).await?;
     api.lease_stats.completed(&grant.token);
-    advise_on(&api, &finished, &decided.outcome);
+    advise_on(&api, &finished, &decided.outcome, took);
     let added = added.parse().unwrap_or_default();
     let added = match (&finished.progress, relay.absence()) {
         (Some(Progress::Missed(Miss::Absent)), Some(marker)) => {
@@ -383,7 +384,7 @@ async fn submit_outcome(
     }
 }
 
-fn advise_on(api: &Api, finished: &Finished<'_>, outcome: &Outcome) {
+fn advise_on(api: &Api, finished: &Finished<'_>, outcome: &Outcome, took: Option<Duration>) {
     let Some(advisor) = Advisor::of_operation(&api.policy, &finished.route) else { return };
     match (outcome, &finished.response) {
         (Outcome::Completed, Some((head, body))) => {
@@ -393,6 +394,9 @@ fn advise_on(api: &Api, finished: &Finished<'_>, outcome: &Outcome) {
             if let Some(body) = body {
                 advisor.stored_body(head, body);
             }
+        }
+        (Outcome::Released, Some((head, body))) => {
+            advisor.released(head, body.as_deref(), took.unwrap_or_default());
         }
         (Outcome::Unknown { .. }, _) => advisor.lost(),
         _ => {}

@@ -26,12 +26,14 @@ use crate::telemetry::text::printable;
 const UNSEEN: &str = "Traffic does not show whether an unlisted header or cookie selects a user or \
     an account,\nor whether a proxy's error frees a key. `oncegate verify` tests those, with \
     --variant and --run.\nOnly you can say which routes move money or issue credentials, and \
-    whether a client takes a new key\nfor its retry.";
+    whether a client takes a new key\nfor its retry. `oncegate records list` has the keys that \
+    wait for an operator.";
 
 const LABELS: &str = "A route's label is only for display, and {id} stands for any segment that \
     looked like an identifier.\nWrite each match from your API's own routes.";
 
-const ASK_FOR_DIFF: &str = "To get these timeouts as a diff against your policy, add the name of its file to this command.";
+const ASK_FOR_DIFF: &str = "To get these timeouts as a diff against your policy, add the name of \
+    its file to this command.";
 
 /// How many differences in admins and API keys are listed.
 const ACCESS_CHANGES_MAX: usize = 20;
@@ -162,8 +164,8 @@ impl FileChange {
 
 fn access_warning(file: &str, changes: &[String]) -> String {
     let mut text = format!(
-        "warning: {file} has other admins, tenants or API keys than the active policy, and applying \
-         it would change them:\n"
+        "warning: {file} has other admins, tenants or API keys than the active policy, and \
+         applying it would change them:\n"
     );
     for change in changes.iter().take(ACCESS_CHANGES_MAX) {
         text += &format!("  {}\n", printable(change));

@@ -350,6 +350,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         lacks_references: _,
         reconcile: _,
         resume: _,
+        digest: _,
     } = old;
     keys.are_kept_by(&new.keys)
         && old.former_names() == new.former_names()

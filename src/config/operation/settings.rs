@@ -20,7 +20,7 @@ use super::scope_by::{Source, scope_by};
 use super::timing::ResponseTiming;
 use crate::config::reconcile::{self, Reconcile};
 use crate::config::syntax::section::Section;
-use crate::config::{Field, Operation, Route};
+use crate::config::{Field, Operation, Route, SettingsDigest};
 use crate::problem::Problem;
 use crate::protocols::Protocol;
 
@@ -70,6 +70,8 @@ pub(crate) struct OperationSettings {
     pub(crate) resume: Option<Resume>,
     /// Set by `on_unknown = "expire"`.
     pub(crate) expiry: Expiry,
+    /// Changes with any of the settings above.
+    pub(crate) digest: SettingsDigest,
 }
 
 impl OperationSettings {
@@ -118,6 +120,7 @@ impl OperationSettings {
             echo,
             redelivery: Redelivery::read(section),
             resume: None,
+            digest: SettingsDigest::UNKNOWN,
             expiry: view.as_ref().map(|view| Expiry::read(section, view)).unwrap_or_default(),
             view: view?,
             callers,

@@ -45,6 +45,21 @@ impl Policy {
         RouteMatch { lookalikes: self.lookalikes(&route, method, path, headers), ..route }
     }
 
+    /// The operation whose own `match` has this method and exactly this path, in a service.
+    pub(crate) fn listed_at<'a>(
+        &'a self,
+        service: Option<&'a str>,
+        method: &Method,
+        path: &str,
+    ) -> Option<RouteMatch<'a>> {
+        // A service's own operations precede those that apply to all services.
+        let settings = self.operations.iter().find(|operation| {
+            operation.route.as_ref().is_some_and(|own| own.method() == method && own.path() == path)
+                && operation.service.as_deref().is_none_or(|own| Some(own) == service)
+        })?;
+        Some(self.of_listed(settings).within(service))
+    }
+
     /// Matches a service's own operations and those that apply to all services.
     pub(crate) fn matching_in<'a>(
         &'a self,

@@ -69,14 +69,14 @@ impl Advisor {
     }
 
     pub(crate) fn note(&self, symptom: Symptom, measure: u64) {
-        ledger::note(&self.policy, &(self.site(), symptom), measure, || None);
+        ledger::note(&self.policy, &(self.site(), symptom), &self.settings, measure, || None);
     }
 
     /// The request runs without a key, and shows this symptom.
     pub(crate) fn note_unprotected(&self, symptom: Symptom, sent: &HeaderMap) {
         let is_payment = symptom == Symptom::KeylessPayment;
         let id = || headers::likely_id(sent).filter(|_| is_payment).map(str::to_owned);
-        ledger::note(&self.policy, &(self.site(), symptom), 0, id);
+        ledger::note(&self.policy, &(self.site(), symptom), &self.settings, 0, id);
     }
 
     /// The request is refused before its key is claimed.

@@ -6,18 +6,27 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::{Clock, SystemClock};
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::headers::NAME_BYTES_MAX;
+use crate::config::SettingsDigest;
+use crate::problem::Code;
 
 /// The API chooses its statuses and headers, so those beyond these limits are not counted.
 const STATUSES_MAX: usize = 24;
 const OMITTED_HEADERS_MAX: usize = 6;
 
+/// The errors of a failover, after which a retry is served.
+pub(super) const OUTAGES: [Code; 2] = [Code::UpstreamUnreachable, Code::ShardUnavailable];
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Counts {
+    /// The route's settings when these requests came. A sum does not keep it.
+    #[serde(skip_serializing_if = "SettingsDigest::is_unknown")]
+    pub(super) settings: SettingsDigest,
     pub(crate) requests: u64,
     /// The requests that had a key.
     #[serde(skip_serializing_if = "is_zero")]
@@ -37,6 +46,9 @@ pub(crate) struct Counts {
     /// The executions of a key and request that had already run under another credential.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) repeated: u64,
+    /// The 503s that freed their key, although the handler may have gone on.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) late_releases: u64,
     /// oncegate's own errors, by code.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) refusals: BTreeMap<Cow<'static, str>, u64>,
@@ -44,6 +56,12 @@ pub(crate) struct Counts {
     pub(crate) statuses: BTreeMap<u16, StatusCounts>,
     /// When the number of requests was last seen to rise.
     pub(crate) last_seen: Timestamp,
+    /// When a request last got one of the [`OUTAGES`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_outage: Option<Timestamp>,
+    /// When a protected request last ran or got its replay. That may be in another process.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_served: Option<Timestamp>,
 }
 
 /// The stored responses with one status.
@@ -70,8 +88,28 @@ pub(crate) struct StatusCounts {
 }
 
 impl Counts {
-    pub(super) fn count_refusal(&mut self, code: &'static str) {
-        *self.refusals.entry(code.into()).or_default() += 1;
+    pub(super) fn under(settings: SettingsDigest) -> Self {
+        Self { settings, ..Self::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::under(self.settings)
+    }
+
+    pub(super) fn count_refusal(&mut self, code: Code) {
+        *self.refusals.entry(code.name().into()).or_default() += 1;
+        if OUTAGES.contains(&code) {
+            self.last_outage = Some(SystemClock.wall());
+        }
+    }
+
+    pub(super) fn note_served(&mut self) {
+        self.last_served = Some(SystemClock.wall());
+    }
+
+    /// Whether the route has been served since its last outage.
+    pub(super) fn has_recovered(&self) -> bool {
+        self.last_served > self.last_outage
     }
 
     /// `None` if the route has too many other statuses.
@@ -88,7 +126,10 @@ impl Counts {
         add(&mut self.turned_away, other.turned_away);
         add(&mut self.unknown, other.unknown);
         add(&mut self.repeated, other.repeated);
+        add(&mut self.late_releases, other.late_releases);
         self.last_seen = self.last_seen.max(other.last_seen);
+        self.last_outage = self.last_outage.max(other.last_outage);
+        self.last_served = self.last_served.max(other.last_served);
 
         for (code, count) in &other.refusals {
             add(self.refusals.entry(code.clone()).or_default(), *count);

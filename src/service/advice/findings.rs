@@ -9,8 +9,9 @@ use http::header::SET_COOKIE;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::counts::Counts;
+use super::counts::{Counts, OUTAGES};
 use super::responses::FLY_REPLAY;
+use super::site::Site;
 use crate::config::OperationSettings;
 use crate::problem::Code;
 
@@ -20,9 +21,20 @@ const ORDINARY_ERRORS: [u16; 9] = [400, 402, 403, 409, 410, 412, 413, 415, 422];
 /// The errors that a client meets although all is well.
 const ORDINARY_REFUSALS: [Code; 2] = [Code::KeyInProgress, Code::ReplayRedirect];
 
-const UNPROTECTED: &str = "Each retry of such a request runs again. Let clients send a key with a \
-    POST or PATCH, and set required = true once they all do. If a second run does no harm, give \
-    the operation protect = false.";
+const UNPROTECTED: &str = "Each retry of such a request runs again. Would a second run do harm? If \
+    so, let clients send a key, and set required = true in the route's [[operation]] once they all \
+    do. If not, give it protect = false in place of its other settings. See \
+    docs/concepts/keys.md#require-a-key.";
+const UNPROTECTABLE: &str = "No policy protects a PUT or a DELETE, so each retry runs again, even \
+    with a key. Would a second run do harm? If so, send the request as a POST, or claim its key in \
+    the handler. If not, let its clients send no key. See docs/guides/workers.md.";
+const LATE_RELEASE: &str = "A 503 frees the key, but Spring, Go's TimeoutHandler and \
+    connect-timeout send one while the handler goes on. The retry then runs it again. Can this \
+    route's handler still have an effect when its 503 is sent? If so, set money = true in its \
+    [[operation]], or store = { \"503\" = \"unknown\" } beside the \"store\" rules that it has or \
+    inherits. Such a key is then blocked, and its client gets an error, so also give the handler \
+    more time. If not, let the API add Idempotency-Outcome: retryable to that response. See \
+    docs/guides/advice.md#timeouts-that-look-like-refusals.";
 const REPEATED: &str = "Unless two callers chose the same key, a retry had a new token or \
     signature, and ran twice. Under \"stable\" and \"mixed\", each credential has its own keys. \
     Use credentials = \"rotating\", or JWTs or forward auth if such retries need their replay.";
@@ -32,12 +44,13 @@ const UNKNOWN_OUTCOME: &str = "The API crashed, timed out or sent an error that 
     effect. Such a key stays blocked unless \"on_unknown\" or a reconciler recovers it, and \
     `oncegate records list` says who acts next.";
 const REPLAYED_ERROR: &str = "Retries get this error until their keys expire, even once its cause \
-    is gone. If the API never sends it after an effect, release it with a \"store\" rule. \
-    `oncegate records export --status STATUS` lists the keys, and docs/guides/advice.md says how \
-    to free them.";
+    is gone. Is it a 4xx that the route sends only when nothing ran? If so, set store = \
+    { \"STATUS\" = \"release\" } in its [[operation]]. A 5xx may follow an effect, so let the API \
+    add Idempotency-Outcome: retryable where it does not. See \
+    docs/guides/advice.md#refusals-that-were-stored, also for the keys that have it.";
 const INCOMPLETE_REPLAY: &str = "A client whose first response was lost never gets these headers. \
-    If it needs one that holds no credential, add that to \"store_headers\". Set-Cookie can never \
-    be stored.";
+    Does it need one that holds no credential? If so, add that to store_headers = [\"NAME\"]. \
+    Set-Cookie can never be stored. See docs/concepts/replay.md#what-is-stored.";
 
 /// A fact about a route that needs attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -47,12 +60,21 @@ pub(crate) struct Finding {
     pub(crate) code: String,
     /// What was seen on this route.
     pub(crate) seen: String,
-    /// What this kind means for clients, and what to do. It is the same for every route.
+    /// What this kind means for clients, and what to check. It names no route.
     pub(crate) meaning: String,
 }
 
-/// Leaves out what the route's present `settings` have cured, because counts outlive a policy.
-pub(super) fn of(counts: &Counts, settings: Option<&OperationSettings>) -> Vec<Finding> {
+/// Whether the counts need attention, whatever the route's settings are.
+pub(super) fn has_any(site: &Site, counts: &Counts) -> bool {
+    !of(site, counts, None).is_empty()
+}
+
+/// Leaves out what the route's present `settings` cure, or declare to be intended.
+pub(super) fn of(
+    site: &Site,
+    counts: &Counts,
+    settings: Option<&OperationSettings>,
+) -> Vec<Finding> {
     let has = |test: fn(&OperationSettings) -> bool| settings.is_some_and(test);
     if has(|settings| settings.is_exempt) {
         return Vec::new();
@@ -66,7 +88,11 @@ pub(super) fn of(counts: &Counts, settings: Option<&OperationSettings>) -> Vec<F
     let unprotected = counts.unprotected.saturating_sub(counts.turned_away);
     if unprotected > 0 && !has(requires_key) {
         let seen = format!("{unprotected} of {} requests ran unprotected", counts.requests);
-        add("unprotected", seen, UNPROTECTED);
+        add("unprotected", seen, if site.is_protectable() { UNPROTECTED } else { UNPROTECTABLE });
+    }
+    if counts.late_releases > 0 {
+        let seen = "a 503 freed its key after the handler had run for a second or more";
+        add("late-release", format!("{seen} ({})", counts.late_releases), LATE_RELEASE);
     }
     if counts.repeated > 0 {
         let seen = "a key ran again with the same request and another credential";
@@ -97,7 +123,9 @@ fn requires_key(settings: &OperationSettings) -> bool {
 }
 
 fn refusals(counts: &Counts) -> Option<String> {
-    let is_ordinary = |code: &str| ORDINARY_REFUSALS.iter().any(|known| known.name() == code);
+    let past: &[Code] = if counts.has_recovered() { &OUTAGES } else { &[] };
+    let is_ordinary =
+        |code: &str| ORDINARY_REFUSALS.iter().chain(past).any(|known| known.name() == code);
     let refusals = counts.refusals.iter().filter(|(code, _)| !is_ordinary(code));
     joined(refusals.map(|(code, count)| format!("{code} ({count})")))
 }

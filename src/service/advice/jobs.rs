@@ -5,22 +5,29 @@ use std::sync::Arc;
 use super::routes::Counter;
 use super::site::SiteRef;
 use super::{Entry, Subject, Symptom, ledger};
-use crate::config::{KeyScope, Policy, RouteMatch};
+use crate::config::{KeyScope, OperationSettings, Policy, RouteMatch};
 use crate::problem::Code;
 
 /// Counts the claims of one operation.
-pub(crate) struct JobCounter(Counter);
+pub(crate) struct JobCounter {
+    counter: Counter,
+    settings: Arc<OperationSettings>,
+}
 
 impl JobCounter {
     pub(crate) fn of(route: &RouteMatch<'_>) -> Self {
-        Self(Counter::of(SiteRef::of_operation(route)))
+        let counter = Counter::of(SiteRef::of_operation(route));
+        Self { counter, settings: Arc::clone(route.settings) }
     }
 
     /// Counts a claim that the shard has decided. `result` is the status of a replay, if it is one.
     pub(crate) fn claimed(&self, result: Result<Option<u16>, Code>) {
-        self.0.update(|counts| {
+        self.counter.update(self.settings.digest, |counts| {
             counts.requests += 1;
             counts.keyed += 1;
+            if result.is_ok() {
+                counts.note_served();
+            }
             match result {
                 Ok(None) => counts.executions += 1,
                 Ok(Some(status)) => {
@@ -28,13 +35,13 @@ impl JobCounter {
                         counts.replayed += 1;
                     }
                 }
-                Err(code) => counts.count_refusal(code.name()),
+                Err(code) => counts.count_refusal(code),
             }
         });
     }
 
     pub(crate) fn completed(&self, status: u16) {
-        self.0.update(|counts| {
+        self.counter.update(self.settings.digest, |counts| {
             if let Some(counts) = counts.status_mut(status) {
                 counts.stored += 1;
                 counts.ordinary += 1;
@@ -44,7 +51,8 @@ impl JobCounter {
 
     /// The job's key belongs to another operation.
     pub(crate) fn collided(&self, policy: &Arc<Policy>) {
-        ledger::note(policy, &(self.0.site().clone(), Symptom::KeyCollision), 0, || None);
+        let key = (self.counter.site().clone(), Symptom::KeyCollision);
+        ledger::note(policy, &key, &self.settings, 0, || None);
     }
 }
 

@@ -11,9 +11,10 @@ use protocol::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::counts::Counts;
-use super::routes::{self, Routes};
+use super::routes;
+use super::sharing::{self, RouteCounts, Routes};
 use super::{Entry, Finding, Site, Subject, Symptom, catalogue, findings};
-use crate::config::{OperationSettings, Policy};
+use crate::config::{OperationSettings, Policy, SettingsDigest};
 use crate::telemetry::log_limit::LogLimit;
 use crate::telemetry::logs::POLICY_ADVICE;
 
@@ -49,6 +50,11 @@ pub(crate) struct Tally {
     pub(crate) measure: u64,
     /// The name of a header that may hold a key.
     pub(super) field: Option<String>,
+    /// The route's settings when it was last seen.
+    #[serde(default)]
+    settings: SettingsDigest,
+    #[serde(skip)]
+    is_listed: bool,
     #[serde(skip)]
     logged_at: Timestamp,
 }
@@ -108,6 +114,7 @@ impl Ledger {
     pub(super) fn count(
         &mut self,
         key: (Site, Symptom),
+        settings: &OperationSettings,
         measure: u64,
         now: Timestamp,
     ) -> Option<&mut Tally> {
@@ -119,6 +126,8 @@ impl Ledger {
         let has_doubled = measure / 2 > tally.measure;
         tally.count += 1;
         tally.last_seen = now;
+        tally.settings = settings.digest;
+        tally.is_listed = settings.route.is_some();
         tally.first_seen.get_or_insert(now);
         tally.measure = tally.measure.max(measure);
 
@@ -130,13 +139,15 @@ impl Ledger {
     }
 
     /// Drops the rarest route of this kind if the kind is at its limit, and says whether it was.
+    /// Strangers can invent unlisted routes, so those go first.
     fn evict_for(&mut self, symptom: &Symptom) -> bool {
         let kind = discriminant(symptom);
         let rivals = self.symptoms.iter().filter(|((_, other), _)| discriminant(other) == kind);
         if rivals.clone().count() < ROUTES_PER_KIND {
             return false;
         }
-        let rarest = rivals.min_by_key(|(_, tally)| (tally.count, tally.last_seen));
+        let rarest =
+            rivals.min_by_key(|(_, tally)| (tally.is_listed, tally.count, tally.last_seen));
         rarest.map(|(key, _)| key.clone()).is_some_and(|key| self.symptoms.remove(&key).is_some())
     }
 
@@ -150,7 +161,8 @@ impl Ledger {
             let json = serde_json::to_string(&(key, tally)).ok()?;
             Some((format!("{REPORTED}{json}"), tally.count))
         });
-        values.chain(routes::to_values(&self.routes)).collect()
+        let has_symptom = |site: &Site| self.symptoms.keys().any(|(other, _)| other == site);
+        values.chain(sharing::to_values(&self.routes, has_symptom)).collect()
     }
 
     /// Adds the report of a process, and says whether its release counts requests by route.
@@ -165,25 +177,28 @@ impl Ledger {
 
             let sum = self.symptoms.entry(key).or_default();
             sum.count = sum.count.saturating_add(*count);
-            sum.last_seen = sum.last_seen.max(tally.last_seen);
+            if tally.last_seen >= sum.last_seen {
+                sum.last_seen = tally.last_seen;
+                sum.settings = tally.settings;
+            }
             sum.measure = sum.measure.max(tally.measure);
             sum.field = sum.field.take().or(tally.field);
             sum.first_seen = sum.first_seen.into_iter().chain(tally.first_seen).min();
         }
-        routes::merge(&mut self.routes, values)
+        sharing::merge(&mut self.routes, values)
     }
 
     /// The advice that still applies under `policy`, ordered by route.
     pub(crate) fn advice(&self, policy: &Policy) -> Vec<Advice> {
-        let uncounted = Counts::default();
         let advice = self.symptoms.keys().filter_map(|key| {
-            self.advice_for(key, self.routes.get(&key.0).unwrap_or(&uncounted), policy)
+            let counts = self.routes.get(&key.0).map(RouteCounts::total).unwrap_or_default();
+            self.advice_for(key, &counts, policy)
         });
         advice.collect()
     }
 
     /// Every route that has counts or `advice`. Those that need attention come first, and among
-    /// them those that move money.
+    /// them those that move money. Only requests under a route's present settings can mark it.
     pub(crate) fn report<'a>(
         &'a self,
         policy: &'a Policy,
@@ -197,10 +212,12 @@ impl Ledger {
 
         let mut report = Vec::from_iter(routes.into_iter().map(|(site, counts)| {
             let settings = site.operation(policy).map(|route| &**route.settings);
-            let findings = findings::of(&counts, settings);
-            let needs_attention =
-                !findings.is_empty() || advice.iter().any(|advice| advice.site == *site);
-            RouteReport { site, settings, counts, findings, needs_attention }
+            let present = settings.map_or(SettingsDigest::UNKNOWN, |settings| settings.digest);
+            let findings = findings::of(site, &counts.under(present), settings);
+            let marks =
+                |advice: &Advice| advice.site == *site && advice.tally.settings.applies_to(present);
+            let needs_attention = !findings.is_empty() || advice.iter().any(marks);
+            RouteReport { site, settings, counts: counts.total(), findings, needs_attention }
         }));
         report.sort_by_key(|route| {
             let has_money = route.settings.is_some_and(|settings| settings.money);
@@ -228,11 +245,14 @@ impl Ledger {
 pub(super) fn note(
     policy: &Policy,
     key: &(Site, Symptom),
+    settings: &OperationSettings,
     measure: u64,
     field: impl FnOnce() -> Option<String>,
 ) {
     let mut ledger = lock();
-    let Some(tally) = ledger.count(key.clone(), measure, SystemClock.wall()) else { return };
+    let Some(tally) = ledger.count(key.clone(), settings, measure, SystemClock.wall()) else {
+        return;
+    };
     tally.field = tally.field.take().or_else(field);
     drop(ledger);
     announce(policy, key);

@@ -2,22 +2,22 @@
 //!
 //! The metrics cannot serve for this: they give all unlisted routes one label, and under a first
 //! policy most routes are unlisted. Every write comes through here, so a request finds its row by a
-//! hash, without allocating or reading a clock. All other work is left to [`local`], which the
+//! hash, without allocating. All other work is left to [`local`], which the
 //! statistics call every few seconds.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::mem::take;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, RwLock};
 
-use cluster::stats::Values;
 use foldhash::fast::RandomState;
 use protocol::{Millis, Timestamp};
 
 use super::counts::Counts;
 use super::findings;
+use super::sharing::Routes;
 use super::site::{Site, SiteRef};
+use crate::config::SettingsDigest;
 
 /// Listed routes and unlisted ones each have this limit, because strangers can invent the latter.
 pub(super) const ROWS_MAX: usize = 256;
@@ -25,16 +25,11 @@ pub(super) const ROWS_MAX: usize = 256;
 /// A row has the counts of this period and of the one before, so they cover a day at most.
 pub(super) const PERIOD: Millis = Millis::from_secs(43_200);
 
-/// The reports of all processes share 4 MiB, and one that does not fit is dropped as a whole.
-pub(super) const REPORT_BYTES_MAX: usize = 24 << 10;
-
-/// Starts a name in a report. The rest is a site and its counts in JSON.
-const REPORTED: &str = "route:";
+/// How many versions of a route's settings have counts of their own.
+const VERSIONS_MAX: usize = 3;
 
 /// Like the metrics, it belongs to the process, and outlives each policy.
 static TABLE: LazyLock<RwLock<Table>> = LazyLock::new(RwLock::default);
-
-pub(super) type Routes = BTreeMap<Site, Counts>;
 
 /// Counts the requests of one route.
 #[derive(Clone, Default)]
@@ -44,11 +39,14 @@ pub(crate) struct Counter(Arc<Row>);
 struct Row {
     site: Site,
     is_listed: bool,
-    periods: Mutex<Periods>,
+    /// One for each version of the route's settings, oldest first. A request may end under a
+    /// version that has been replaced, so one reset at each change would not do.
+    versions: Mutex<Vec<Periods>>,
 }
 
 #[derive(Default)]
 struct Periods {
+    settings: SettingsDigest,
     current: Counts,
     previous: Counts,
     /// The value of `current.requests` at the last reading.
@@ -70,8 +68,36 @@ impl Counter {
         found.unwrap_or_else(|| TABLE.write().unwrap_or_else(PoisonError::into_inner).row(site))
     }
 
-    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Counts) -> T) -> T {
-        change(&mut self.periods().current)
+    /// Counts a request that has come under these `settings`.
+    pub(super) fn update<T>(
+        &self,
+        settings: SettingsDigest,
+        change: impl FnOnce(&mut Counts) -> T,
+    ) -> T {
+        self.update_periods(settings, |periods| change(&mut periods.current))
+    }
+
+    fn update_periods<T>(
+        &self,
+        settings: SettingsDigest,
+        change: impl FnOnce(&mut Periods) -> T,
+    ) -> T {
+        // The other routes have no settings in common.
+        let settings = if self.site().is_others() { SettingsDigest::UNKNOWN } else { settings };
+        let mut versions = self.versions();
+        if let Some(periods) = versions.iter_mut().find(|periods| periods.settings == settings) {
+            return change(periods);
+        }
+
+        if versions.len() == VERSIONS_MAX {
+            let replaced = versions.remove(1);
+            versions[0].add(&replaced);
+            versions[0].settings = SettingsDigest::REPLACED;
+        }
+        let mut periods = Periods { settings, ..Periods::default() };
+        let result = change(&mut periods);
+        versions.push(periods);
+        result
     }
 
     pub(super) fn site(&self) -> &Site {
@@ -79,14 +105,28 @@ impl Counter {
     }
 
     fn total(&self) -> Counts {
-        let periods = self.periods();
-        let mut total = periods.previous.clone();
-        total.add(&periods.current);
+        let mut total = Counts::default();
+        self.versions().iter().for_each(|periods| total.add(&periods.total()));
         total
     }
 
-    fn periods(&self) -> MutexGuard<'_, Periods> {
-        self.0.periods.lock().unwrap_or_else(PoisonError::into_inner)
+    fn versions(&self) -> MutexGuard<'_, Vec<Periods>> {
+        self.0.versions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Periods {
+    fn add(&mut self, other: &Self) {
+        self.current.add(&other.current);
+        self.previous.add(&other.previous);
+        self.requests_read += other.requests_read;
+    }
+
+    fn total(&self) -> Counts {
+        let mut total = Counts::under(self.settings);
+        total.add(&self.previous);
+        total.add(&self.current);
+        total
     }
 }
 
@@ -121,16 +161,18 @@ impl Table {
     pub(super) fn read(&self, now: Timestamp) -> Routes {
         let mut routes = Routes::new();
         for counter in self.counters() {
-            let mut periods = counter.periods();
-            if periods.requests_read != periods.current.requests {
-                periods.requests_read = periods.current.requests;
-                periods.current.last_seen = now;
-            }
-            drop(periods);
+            for periods in counter.versions().iter_mut() {
+                if periods.requests_read != periods.current.requests {
+                    periods.requests_read = periods.current.requests;
+                    periods.current.last_seen = now;
+                }
 
-            let total = counter.total();
-            if total != Counts::default() {
-                routes.entry(counter.site().clone()).or_default().add(&total);
+                let total = periods.total();
+                if !total.is_empty() {
+                    let route = routes.entry(counter.site().clone()).or_default();
+                    route.is_listed |= counter.0.is_listed;
+                    route.add(&total);
+                }
             }
         }
         routes
@@ -144,32 +186,35 @@ impl Table {
         if now.since(*self.period_began.get_or_insert(now)) >= PERIOD {
             self.period_began = Some(now);
             for counter in self.counters() {
-                let mut periods = counter.periods();
-                *periods = Periods { previous: take(&mut periods.current), ..Periods::default() };
+                counter.versions().retain_mut(|periods| {
+                    periods.previous = take(&mut periods.current);
+                    periods.requests_read = 0;
+                    !periods.previous.is_empty()
+                });
             }
-            self.rows.retain(|_, counter| counter.total() != Counts::default());
+            self.rows.retain(|_, counter| !counter.versions().is_empty());
             self.listed_rows = self.rows.values().filter(|counter| counter.0.is_listed).count();
         }
 
         // Otherwise a scanner's paths would keep a real route from ever getting a row.
         if self.is_full(false) {
             let unlisted = self.rows.iter().filter(|(_, counter)| !counter.0.is_listed);
-            let mut ranked = Vec::from_iter(unlisted.map(|(key, row)| (rank(&row.total()), *key)));
+            let mut ranked = Vec::from_iter(unlisted.map(|(key, row)| (rank(row), *key)));
             ranked.sort_unstable();
             for (_, key) in ranked.into_iter().take(ROWS_MAX / 4) {
                 let Some(evicted) = self.rows.remove(&key) else { continue };
-                let evicted = take(&mut *evicted.periods());
-                let mut others = self.others.periods();
-                others.current.add(&evicted.current);
-                others.previous.add(&evicted.previous);
+                for periods in take(&mut *evicted.versions()) {
+                    self.others.update_periods(periods.settings, |others| others.add(&periods));
+                }
             }
         }
     }
 }
 
 /// The lowest routes are the first to be summed with the others.
-fn rank(counts: &Counts) -> (bool, u64) {
-    (!findings::of(counts, None).is_empty(), counts.requests)
+fn rank(counter: &Counter) -> (bool, u64) {
+    let counts = counter.total();
+    (findings::has_any(counter.site(), &counts), counts.requests)
 }
 
 /// This process's counts.
@@ -193,43 +238,4 @@ pub(super) fn local_of(site: &Site) -> Counts {
         sum.add(&counter.total());
     }
     sum
-}
-
-/// The values to add to the process's report. Earlier releases ignore them.
-pub(super) fn to_values(routes: &Routes) -> Values {
-    let encode = |site: &Site, counts: &Counts| {
-        format!("{REPORTED}{}", serde_json::to_string(&(site, counts)).unwrap_or_default())
-    };
-    let mut ranked = Vec::from_iter(routes);
-    ranked.sort_by_cached_key(|(_, counts)| Reverse(rank(counts)));
-
-    let mut values = Values::new();
-    let mut bytes = 0;
-    let mut others = Counts::default();
-    for (site, counts) in ranked {
-        let name = encode(site, counts);
-        if site.is_others() || bytes + name.len() > REPORT_BYTES_MAX {
-            others.add(counts);
-        } else {
-            bytes += name.len();
-            values.insert(name, 1);
-        }
-    }
-
-    // Even without requests, this row shows that the process counts them.
-    values.insert(encode(&Site::default(), &others), 1);
-    values
-}
-
-/// Adds the report of a process, and says whether its release counts by route.
-pub(super) fn merge(routes: &mut Routes, values: &Values) -> bool {
-    let mut has_counts = false;
-    for json in values.keys().filter_map(|name| name.strip_prefix(REPORTED)) {
-        let Ok((site, counts)) = serde_json::from_str::<(Site, Counts)>(json) else { continue };
-        has_counts = true;
-        if counts != Counts::default() {
-            routes.entry(site).or_default().add(&counts);
-        }
-    }
-    has_counts
 }

@@ -128,6 +128,11 @@ impl Site {
         self.method.is_empty() && self.path.is_empty()
     }
 
+    /// Whether a policy can list it.
+    pub(super) fn is_protectable(&self) -> bool {
+        !matches!(&*self.method, "PUT" | "DELETE")
+    }
+
     /// The name under which workers claim, if it is no route.
     pub(super) fn job(&self) -> Option<&str> {
         (self.method.is_empty() && !self.is_others()).then_some(self.path.as_str())
@@ -147,8 +152,14 @@ impl Site {
         if self.job().is_some() {
             return policy.named(&self.to_string());
         }
+
+        // As a request's path, `/v1/{*rest}` would belong to `/v1/{id}`.
+        let service = self.service.as_deref();
+        let method = self.method.parse().ok()?;
+        let listed = policy.listed_at(service, &method, &self.path);
+
         // A parameter such as `{id}` is a segment that only a parameter matches.
-        Some(policy.matching_in(self.service.as_deref(), &self.method.parse().ok()?, &self.path))
+        Some(listed.unwrap_or_else(|| policy.matching_in(service, &method, &self.path)))
     }
 
     /// The settings of [`Self::operation`], or `None` if the policy exempts the route.

@@ -1,11 +1,11 @@
+mod report;
+
 use std::path::Path;
 
 use http::Method;
 use protocol::{Millis, Timestamp};
 
 use super::ledger::{Ledger, ROUTES_PER_KIND};
-use super::routes::{PERIOD, REPORT_BYTES_MAX, ROWS_MAX, Table};
-use super::site::SiteRef;
 use super::*;
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
@@ -22,7 +22,8 @@ fn site(policy: &Policy, path: &str) -> Site {
 
 fn seen(policy: &Policy, symptom: Symptom, measure: u64) -> Ledger {
     let mut ledger = Ledger::default();
-    ledger.count((site(policy, "/orders/7/pay"), symptom), measure, NOW);
+    let settings = policy.matching(&Method::POST, "/orders/7/pay").settings;
+    ledger.count((site(policy, "/orders/7/pay"), symptom), settings, measure, NOW);
     ledger
 }
 
@@ -169,11 +170,11 @@ fn flood_of_routes_displaces_neither_frequent_nor_other_symptoms() {
     let policy = policy("");
     let mut ledger = seen(&policy, LOCKED, 0);
     for _ in 0..2 {
-        ledger.count((site(&policy, "/messages"), Symptom::IgnoredKey), 0, NOW);
+        ledger.count((site(&policy, "/messages"), Symptom::IgnoredKey), policy.defaults(), 0, NOW);
     }
     for number in 0..1000 {
         let site = Site { path: format!("/{number}"), ..site(&policy, "/") };
-        ledger.count((site, Symptom::IgnoredKey), 0, NOW);
+        ledger.count((site, Symptom::IgnoredKey), policy.defaults(), 0, NOW);
     }
 
     let advice = ledger.advice(&policy);
@@ -228,55 +229,4 @@ fn route_for_guests_gets_advice_on_an_api_key_but_none_on_cookies() {
         let entry = advice(&["header:x-api-key", "header:cookie", "cookie:basket"]).unwrap().entry;
         assert!(entry.symptom.ends_with(r#"["header:x-api-key"]."#), "{entry:?}");
     }
-}
-
-fn count_request(table: &mut Table, policy: &Policy, path: &str, is_unprotected: bool) {
-    let settings = policy.matching(&Method::POST, path).settings;
-    table.row(SiteRef::new(settings, None, "POST", path)).update(|counts| {
-        counts.requests += 1;
-        counts.unprotected += u64::from(is_unprotected);
-    });
-}
-
-#[test]
-fn paths_share_a_row_only_if_they_have_one_site() {
-    let policy = policy("");
-    let mut table = Table::default();
-    for path in ["/users/%61nn/pay", "/users/7/pay", "/users/8/pay", "/users/9:close/pay"] {
-        count_request(&mut table, &policy, path, false);
-    }
-    let rows = table.read(NOW).into_iter().map(|(site, counts)| (site.path, counts.requests));
-    let expected = [("/users/ann/pay", 1), ("/users/{id}/pay", 2), ("/users/{id}:close/pay", 1)];
-    assert_eq!(Vec::from_iter(rows), expected.map(|(path, count)| (path.to_owned(), count)));
-}
-
-#[test]
-fn flood_of_paths_is_bounded_and_loses_no_count() {
-    let policy = policy("[[operation]]\nmatch = 'POST /pay'");
-    let mut table = Table::default();
-    count_request(&mut table, &policy, "/basket", true);
-    for number in 0..1000 {
-        let version = format!("/a-long-path-that-a-scanner-has-made-up/v{number}");
-        count_request(&mut table, &policy, &version, false);
-    }
-    count_request(&mut table, &policy, "/pay", true);
-    table.upkeep(NOW);
-    count_request(&mut table, &policy, "/later", true);
-    let local = table.read(NOW);
-    assert!(local.len() <= ROWS_MAX + 2);
-
-    let values = routes::to_values(&local);
-    assert!(values.keys().map(String::len).sum::<usize>() < REPORT_BYTES_MAX + 1024);
-    let mut shared = Ledger::default();
-    assert!(shared.merge(&values, true) && !shared.merge(&[].into(), true));
-    assert!(shared.routes.len() < local.len());
-    assert_eq!(shared.routes.values().map(|counts| counts.requests).sum::<u64>(), 1003);
-    for path in ["/basket", "/pay", "/later"] {
-        assert_eq!(shared.routes[&site(&policy, path)].unprotected, 1, "{path}");
-    }
-
-    table.upkeep(NOW.plus(PERIOD));
-    assert!(table.read(NOW).contains_key(&site(&policy, "/pay")));
-    table.upkeep(NOW.plus(PERIOD.times(2)));
-    assert!(table.read(NOW).is_empty());
 }

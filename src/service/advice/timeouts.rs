@@ -161,12 +161,13 @@ fn longer(
     } else {
         format!("{question} If so, set {} in its [[operation]].", wanted.join(" and "))
     };
-    Entry {
-        remedy,
-        lines: Raise::new(settings, answer_within, max_execution).map(|raise| raise.to_string()),
-        condition: "A request that hangs then holds its key for longer.".into(),
-        ..Entry::default()
+
+    let raise = Raise::new(settings, answer_within, max_execution);
+    let mut condition = "A request that hangs then holds its key for longer.".to_owned();
+    if raise.as_ref().is_some_and(|raise| spelled(&raise.timeouts) != wanted) {
+        condition += " The lines to copy go only as far as is safe without your answer.";
     }
+    Entry { remedy, lines: raise.map(|raise| raise.to_string()), condition, ..Entry::default() }
 }
 
 fn timeout(seconds: u64) -> Millis {

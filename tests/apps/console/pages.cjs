@@ -17,7 +17,7 @@ async function operations(page, press) {
   assert.deepEqual([names.length, names[0], names[1]], [25, "POST /idle/29", "POST /idle/28"]);
   await page.unrouteAll({ behavior: "wait" });
   await click(page, "Show more");
-  assert.equal(await links.count(), 33);
+  assert.equal(await links.count(), 34);
   await press("f");
   await page.keyboard.insertText("SHADOW /refunds");
   assert.deepEqual(await links.allInnerTexts(), ["<img src=x> refunds"]);

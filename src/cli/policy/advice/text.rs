@@ -18,8 +18,11 @@ const COLUMNS: [&str; 8] = [
     "LEFT OUT OF REPLAYS",
 ];
 
-/// A longer cell moves the rest of its own row, and does not widen the others.
-const WIDTH_MAX: usize = 44;
+/// How many routes a kind of finding names. A scanner's paths would otherwise bury the other kinds.
+const ROUTES_PER_FINDING: usize = 12;
+
+const STRANGERS: &str =
+    "Anyone can send a request, so ignore the routes and headers that your clients do not use.\n";
 
 /// What was seen, and in how many requests.
 pub(in crate::cli) fn table(list: &AdviceList) -> String {
@@ -44,7 +47,7 @@ pub(in crate::cli) fn table(list: &AdviceList) -> String {
         Vec::from_iter([COLUMNS.map(str::to_owned)].into_iter().chain(routes.iter().map(row)));
     let widths: [usize; COLUMNS.len()] = std::array::from_fn(|column| {
         let widths = rows.iter().map(|row| row[column].chars().count());
-        widths.max().unwrap_or(0).min(WIDTH_MAX)
+        widths.max().unwrap_or(0)
     });
     text += "\n";
     for row in &rows {
@@ -60,8 +63,8 @@ pub(in crate::cli) fn table(list: &AdviceList) -> String {
 
     text + &match routes.iter().filter(|route| route.needs_attention).count() {
         0 => "\nNothing in these requests needs attention.\n".to_owned(),
-        1 => "\n1 route needs attention (!).\n".to_owned(),
-        count => format!("\n{count} routes need attention (!).\n"),
+        1 => format!("\n1 route needs attention (!).\n{STRANGERS}"),
+        count => format!("\n{count} routes need attention (!).\n{STRANGERS}"),
     }
 }
 
@@ -96,10 +99,13 @@ pub(in crate::cli) fn findings(list: &AdviceList, mut is_new: impl FnMut(&str) -
     let all = routes.flat_map(|route| route.findings.iter().map(move |finding| (route, finding)));
 
     let mut text = String::new();
-    for group in grouped(all, |(_, one), (_, other)| one.code == other.code) {
+    for group in grouped(all, |(_, one), (_, other)| one.meaning == other.meaning) {
         text += "\n";
-        for (route, Finding { code, seen, .. }) in &group {
+        for (route, Finding { code, seen, .. }) in group.iter().take(ROUTES_PER_FINDING) {
             text += &format!("{}\n", printable(&format!("{}: {code}: {seen}", route.route)));
+        }
+        if group.len() > ROUTES_PER_FINDING {
+            text += &format!("and {} more, which --json lists\n", group.len() - ROUTES_PER_FINDING);
         }
         let meaning = &group[0].1.meaning;
         if is_new(meaning) {

@@ -1,14 +1,17 @@
 //! Adds what happens to a request to the counts of its route.
 
+use std::time::Duration;
+
 use axum::response::Response;
 use http::header::SET_COOKIE;
-use http::{HeaderMap, Method, response};
+use http::{HeaderMap, Method, StatusCode, response};
 use protocol::internal::Claim;
 
 use super::Advisor;
 use crate::config::Rotation;
 use crate::problem::Code;
 use crate::protocols::REPLAYED;
+use crate::protocols::effect::{ResponseParts, exact_rule, has_only_status};
 use crate::service::advice::counts::Counts;
 use crate::service::advice::routes::Counter;
 use crate::service::advice::site::SiteRef;
@@ -17,6 +20,9 @@ use crate::service::naming::key::brings_key;
 
 /// The statuses with which an API rejects a request for its caller or its path.
 const TURNED_AWAY: [u16; 4] = [401, 403, 404, 405];
+
+/// A refusal comes at once, so a 503 that takes this long is more likely a timeout.
+const LATE: Duration = Duration::from_secs(1);
 
 impl Advisor {
     /// Whether requests with this method are counted. Reads are frequent, and need no key.
@@ -27,7 +33,7 @@ impl Advisor {
     fn count<T>(&self, change: impl FnOnce(&mut Counts) -> T) -> Option<T> {
         let service = self.service.as_deref();
         let site = SiteRef::new(&self.settings, service, self.method.as_str(), self.target.path());
-        Self::counts(&self.method).then(|| Counter::of(site).update(change))
+        Self::counts(&self.method).then(|| Counter::of(site).update(self.settings.digest, change))
     }
 
     /// A request arrives that is to be protected, or to be refused.
@@ -73,13 +79,14 @@ impl Advisor {
     pub(crate) fn failed(&self, code: Code) {
         let was_taken_for_keyed = code == Code::KeyMissing && self.reads_key_from_fields();
         self.count(|counts| {
-            counts.count_refusal(code.name());
+            counts.count_refusal(code);
             counts.keyed = counts.keyed.saturating_sub(u64::from(was_taken_for_keyed));
         });
     }
 
     pub(crate) fn replayed(&self, status: u16) {
         let is_first_without_cookie = self.count(|counts| {
+            counts.note_served();
             counts.status_mut(status).is_some_and(|counts| {
                 counts.replayed += 1;
                 counts.replayed == 1 && counts.with_new_cookie > 0
@@ -96,6 +103,24 @@ impl Advisor {
             counts.executions += 1;
             counts.unknown += 1;
         });
+    }
+
+    /// A response has freed its key, after the API `took` this long.
+    pub(crate) fn released(&self, head: &response::Parts, body: Option<&[u8]>, took: Duration) {
+        // A journal continues the work of a handler that has gone on.
+        let is_suspect = head.status == StatusCode::SERVICE_UNAVAILABLE
+            && took >= LATE
+            && self.settings.resume.is_none();
+        if !is_suspect {
+            return;
+        }
+
+        let status = head.status.as_u16();
+        let response = ResponseParts { status, headers: &head.headers, body, attempt_no: 1 };
+        let is_declared = exact_rule(&self.settings.store, status).is_some();
+        if !is_declared && has_only_status(&response) {
+            self.count(|counts| counts.late_releases += 1);
+        }
     }
 
     /// An attempt has run, and its response is stored. `body` is `None` if it was not read whole.
@@ -116,6 +141,7 @@ impl Advisor {
 
         self.count(|counts| {
             counts.executions += 1;
+            counts.note_served();
             let Some(counts) = counts.status_mut(status) else { return };
             counts.stored += 1;
             counts.ordinary += u64::from(!is_rerouted);

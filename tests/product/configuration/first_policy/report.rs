@@ -7,11 +7,13 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::future::join_all;
 use http::Response;
 use serde_json::{Value, json};
 
 use super::findings::{AS_LIVE, line, verify};
 use super::*;
+use crate::configuration::namings::apply;
 use crate::replication::standalone_gateways::Gateway;
 use crate::support::console::Admin;
 use crate::support::upstream::{Reply, Upstream, whole};
@@ -263,6 +265,51 @@ fn diff_after_stray_requests_only_raises_a_timeout() {
 
         shell(&cluster, "oncegate policy advice mine.toml --diff | git apply").await;
         assert_eq!(fs::read_to_string(&file).unwrap(), saved.replace("'2s'", "\"10s\""));
+    });
+}
+
+#[test]
+fn late_503_stands_out_until_the_route_is_cured() {
+    run(async {
+        let api = Upstream::start().await;
+        api.on("/declared", |_, _| reply(503, &[("idempotency-outcome", "retryable")], ""));
+        api.on("/unsent", |_, _| {
+            reply(503, &[("proxy-status", "p; error=connection_refused")], "")
+        });
+        let operations = "[[operation]]\nmatch = 'POST /observed'\nmode = 'shadow'\n\
+            [[operation]]\nmatch = 'POST /timed-out'\n";
+        let cluster = cluster_for(&api, &first_policy(operations)).await;
+        let late = ["/timed-out", "/observed", "/declared", "/unsent"];
+        let targets = late.map(|path| format!("{path}?status=503&delay=1000"));
+        for response in join_all(targets.iter().map(|it| post(&cluster, it, it, &[LIVE]))).await {
+            assert_eq!(response.status, 503);
+        }
+        post(&cluster, "/busy?status=503", "busy", &[LIVE]).await;
+
+        let expected = ["POST /observed: late-release", "POST /timed-out: late-release"];
+        until("both stand out", async || attention(&report(&cluster).await) == expected).await;
+
+        let cure = "store = { '503' = 'unknown' }";
+        apply(&cluster, &with_admin(&first_policy(&[operations, cure].concat()))).await;
+        assert_eq!(attention(&report(&cluster).await), expected[..1]);
+        twice([cluster.gateway(0); 2], &format!("{}&again", targets[0]), &[LIVE]).await;
+        assert_eq!(api.executions(&format!("{}&again", targets[0])), 1);
+    });
+}
+
+#[test]
+fn table_lines_up_and_proposes_no_setting_for_a_put() {
+    run(async {
+        let api = Upstream::start().await;
+        let cluster = cluster_for(&api, &first_policy("")).await;
+        let keyed = [LIVE, ("idempotency-key", "k")];
+        send(cluster.gateway(0), Method::PUT, &"/organizers".repeat(6), &keyed, "").await.unwrap();
+
+        let printed =
+            cluster.cli(&format!("policy advice --api {}", cluster.api(0))).await.unwrap();
+        let column = |text| printed.lines().find_map(|line| line.find(text)).unwrap();
+        assert_eq!(column("WITH KEY"), column("100%"), "{printed}");
+        assert!(printed.contains("unprotected") && !printed.contains(" = "), "{printed}");
     });
 }
 

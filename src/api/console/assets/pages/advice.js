@@ -29,7 +29,7 @@ export function advicePage() {
     const findings = routes.flatMap(({ route, findings }) =>
       findings.map((finding) => ({ route, ...finding })),
     );
-    const byKind = Map.groupBy(findings, ({ code }) => code);
+    const byKind = Map.groupBy(findings, ({ meaning }) => meaning);
     const byExplanation = Map.groupBy(advice, ({ remedy, condition }) => remedy + condition);
 
     return () => [
@@ -75,7 +75,7 @@ function routeRow(route) {
     "tr",
     { "data-key": route.route },
     cells([
-      [h("div", {}, name), marks.map((mark) => mark && [mark, " "])],
+      [h("div.route", {}, breakable(name)), marks.map((mark) => mark && [mark, " "])],
       integer(route.requests),
       // It rounds down, so that 100% means every request.
       route.requests ? `${Math.floor((100 * route.keyed) / route.requests)}%` : "–",
@@ -86,6 +86,14 @@ function routeRow(route) {
       listed(route.omitted_headers),
     ]),
   );
+}
+
+/**
+ * Lets a line break before each slash, so that a long route keeps its words whole.
+ * @param {string} route
+ */
+function breakable(route) {
+  return route.split(/(?=\/)/).map((part) => [h("wbr"), part]);
 }
 
 /** @param {Array<RouteFinding & {route: string}>} findings Of one kind. */
