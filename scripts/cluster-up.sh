@@ -266,4 +266,5 @@ for ((node = 1; node <= nodes; node++)); do
 done
 [[ -z $balancer ]] || "$here/scripts/balancers.sh" "$balancer" "$dir" "$port" "$nodes" ${has_links:+linked}
 [[ ! -s $dir/admin.token ]] || echo "admin: the token is in $dir/admin.token"
+[[ $policy != "$dir/policy-with-admin.toml" ]] || echo "policy: from now on, edit and apply $policy; your own file lacks that admin"
 echo "logs: $dir/log"

@@ -1,6 +1,7 @@
 //! `oncegate policy`: generates, explains, validates, applies and shows policies.
 
 pub(super) mod advice;
+mod confirm;
 pub(super) mod explain;
 mod from_openapi;
 mod history;
@@ -162,8 +163,7 @@ fn check(args: &CheckArgs) -> Result<(), CliError> {
         return Ok(());
     }
     let body = PolicyBody { policy: text, check: true, ..PolicyBody::default() };
-    let would = args.api.post_file(PATH, body, &args.file, APPLY_TIMEOUT)?;
-    print(&would, args.api.json)
+    submit(&args.api, body, &args.file)
 }
 
 fn apply(args: &ApplyArgs) -> Result<(), CliError> {
@@ -177,8 +177,18 @@ fn apply(args: &ApplyArgs) -> Result<(), CliError> {
         reason: args.reason.text(),
         ..PolicyBody::default()
     };
-    let applied = args.api.post_file(PATH, body, &args.file, APPLY_TIMEOUT)?;
-    print(&applied, args.api.json)
+    submit(&args.api, body, &args.file)
+}
+
+/// Posts a change, and prints its result. `file` names the policy in diagnostics.
+fn submit(api: &ApiArgs, body: PolicyBody, file: &Path) -> Result<(), CliError> {
+    if !body.check && confirm::may_ask(file, &body.policy, api.json) {
+        let check = PolicyBody { check: true, ..body.clone() };
+        let checked: ApplyPolicyResponse =
+            decode(&api.post_file(PATH, check, file, APPLY_TIMEOUT)?)?;
+        confirm::ask(checked.warnings.iter().map(|warning| (&*warning.rule, &*warning.message)))?;
+    }
+    print(&api.post_file(PATH, body, file, APPLY_TIMEOUT)?, api.json)
 }
 
 /// Applies the policy over the peer protocol.
@@ -211,14 +221,23 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
         let remote = by_secret::reach(process, &options).await?;
         let encryption = Encryption::unloaded(options.encryption.as_ref());
         let store = Store::Cluster(remote.client().clone(), encryption);
-        let applied = policy::apply(&store, update).await;
-        remote.stop().await;
-        applied.map_err(|error| match error {
+        let failed = |error| match error {
             ApplyError::Refused(refused) => {
                 ConfigError { findings: of_file(refused.findings) }.into()
             }
             other => CliError::Message(other.to_string()),
-        })
+        };
+        let applied = async {
+            if confirm::may_ask(&args.file, &update.text, args.api.json) {
+                let check = PolicyUpdate { check: true, ..update.clone() };
+                let warnings = policy::apply(&store, check).await.map_err(failed)?.warnings;
+                confirm::ask(warnings.iter().map(|warning| (warning.rule, &*warning.message)))?;
+            }
+            policy::apply(&store, update).await.map_err(failed)
+        };
+        let applied = applied.await;
+        remote.stop().await;
+        applied
     })?;
     let warnings = of_file([applied.warnings, secrets].concat());
     let response = ApplyPolicyResponse {

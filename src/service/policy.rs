@@ -12,6 +12,7 @@ pub(crate) mod drain;
 mod earlier_keys;
 pub(crate) mod edits;
 mod last;
+pub(crate) mod lockout;
 mod plan;
 mod progress;
 mod reload;

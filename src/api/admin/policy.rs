@@ -27,7 +27,7 @@ use crate::service::backend::Store;
 use crate::service::policy::{self, ApplyError, NamingProgress, PolicyUpdate, Purpose};
 
 /// The body of a policy update.
-#[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PolicyBody {
     /// The text of the policy.

@@ -200,6 +200,15 @@ fn report(args: &InitArgs, files: &[String], token: Option<String>) {
         println!("{}", json!({ "files": files, "admin_token": token }));
         return;
     }
+    if let Some(original) = &args.policy {
+        let copy = if args.folders { "node-1/policy.toml" } else { "policy.toml" };
+        let reason = if token.is_some() { ", which lacks the admin" } else { "" };
+        println!(
+            "from now on, edit and apply {}, and not {}{reason}",
+            args.dir.join(copy).display(),
+            original.display()
+        );
+    }
     if args.folders {
         let token = if token.is_some() { "admin.token, " } else { "" };
         println!(

@@ -7,7 +7,7 @@ use clap::Args;
 use protocol::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::{APPLY_TIMEOUT, PATH, print};
+use super::{PATH, submit};
 use crate::api::record_view::time;
 use crate::api::requests::PolicyBody;
 use crate::api::responses::{PolicyHistory, PolicyResponse};
@@ -134,5 +134,5 @@ pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
         reason: args.reason.text(),
     };
     let label = format!("version {}", args.version);
-    print(&args.api.post_file(PATH, body, Path::new(&label), APPLY_TIMEOUT)?, args.api.json)
+    submit(&args.api, body, Path::new(&label))
 }

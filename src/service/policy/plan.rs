@@ -8,7 +8,7 @@ use cluster::meta::{FORMER_NAMINGS_BYTES_MAX, Meta, PolicyDocument};
 use super::apply::{ApplyError, ApplyReport, PolicyUpdate};
 use super::diff::Difference;
 use super::document::{document, has_rest_routes, is_staged, place, read};
-use super::{audit, earlier_keys};
+use super::{audit, earlier_keys, lockout};
 use crate::config::naming::{
     Barrier, FormerNaming, NO_BOUNDARY, NamingHistory, PolicyChange, RULES_MAX,
 };
@@ -91,6 +91,7 @@ impl Plan {
             plan.warn_of_stale_refusals(&file);
             if let Some(old) = &plan.replaced {
                 plan.report.warnings.extend(earlier_keys::warnings(old, &plan.policy, &file));
+                plan.report.warnings.extend(lockout::warning(old, &plan.policy, &file));
             }
         }
         if !is_active {

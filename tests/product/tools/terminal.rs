@@ -151,6 +151,53 @@ fn records_get_prints_json_even_on_a_terminal() {
 }
 
 #[test]
+fn removing_the_last_admin_warns_a_script() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let with_admin = policy(&["a"], &admin("ops", "operator"));
+        let cluster = Setup::single(with_admin.clone(), upstream.address).start().await;
+        fs::write(cluster.folder.path().join("with.toml"), with_admin).unwrap();
+        fs::write(cluster.folder.path().join("without.toml"), policy(&["a"], "")).unwrap();
+
+        let api = format!("--api {}", cluster.api(0));
+        for (command, warns) in [
+            (format!("check with.toml {api}"), false),
+            (format!("check without.toml {api}"), true),
+            (format!("apply without.toml {api}"), true),
+            ("apply with.toml --config 1.toml".to_owned(), false),
+        ] {
+            let printed = cluster.cli(&format!("policy {command} --json")).await.unwrap();
+            assert_eq!(printed.contains("last-admin"), warns, "{command}: {printed}");
+            assert_eq!(printed.contains("--config oncegate.toml"), warns, "{printed}");
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs script(1)"]
+fn removing_the_last_admin_on_a_terminal_needs_a_yes() {
+    let script = tools::program("script");
+    run(async {
+        let upstream = Upstream::start().await;
+        let with_admin = policy(&["a"], &admin("ops", "operator"));
+        let cluster = Setup::single(with_admin, upstream.address).start().await;
+        fs::write(cluster.folder.path().join("without.toml"), policy(&["a"], "")).unwrap();
+
+        let api = format!("--api {}", cluster.api(0));
+        for (access, answer, is_applied) in
+            [(&*api, "", false), ("--config 1.toml", "no", false), (&api, "y", true)]
+        {
+            let line = format!("'{BINARY}' policy apply without.toml {access}");
+            let mut shell = Command::new("sh");
+            shell.args(["-c", r#"echo "$1" | "$0" -qc "$2" /dev/null"#]).arg(&script);
+            let text = output(&cluster, shell.args([answer, &line]));
+            assert!(text.contains("Apply it anyway?"), "{text}");
+            assert_eq!(cluster.cli(&format!("policy show {api}")).await.is_err(), is_applied);
+        }
+    });
+}
+
+#[test]
 fn record_is_read_by_a_value_that_no_other_has() {
     run(async {
         let upstream = Upstream::start().await;

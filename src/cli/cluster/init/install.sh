@@ -65,4 +65,5 @@ systemctl --quiet reenable oncegate
 $is_first || $oncegate cluster prepare --no-create --config $config ||
     fail "the files are installed, but the node was not started"
 systemctl start oncegate
+echo "to change the policy, edit /etc/oncegate/policy.toml, and run oncegate policy apply with it"
 echo "the node has started; systemctl status oncegate shows whether it is ready"
