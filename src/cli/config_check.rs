@@ -89,6 +89,7 @@ fn check_all(args: &CheckArgs) -> Result<(), CliError> {
     if processes.iter().any(|(_, options, _)| !can_store_requests(options)) {
         diagnostics.extend(args.files.iter().filter_map(|file| missing_request_key(file)));
     }
+    diagnostics.extend(args.files.iter().filter_map(|file| unpinned_resumes(file, &processes)));
     if !args.openapi.is_empty() {
         let policies: Vec<_> = args.files.iter().filter(|it| !is_process(it)).collect();
         diagnostics.extend(check_routes(args, &policies).unwrap_or_else(|error| vec![error]));
@@ -123,6 +124,18 @@ fn missing_request_key(file: &Path) -> Option<Diagnostic> {
     let message = format!("{NO_REQUEST_KEY}; until then, such operations get 503");
     let finding = Diagnostic::of_file(file, "no-request-key", message);
     policy.stores_requests().then_some(Diagnostic { severity: Severity::Warning, ..finding })
+}
+
+/// The warning for a policy that resumes without a pin, beside a process with backup replicas.
+fn unpinned_resumes(
+    file: &Path,
+    processes: &[(Process, ProcessOptions, Vec<Diagnostic>)],
+) -> Option<Diagnostic> {
+    let (policy, _) = Policy::parse(file, &read_file(file).ok()?).ok()?;
+    let message =
+        processes.iter().find_map(|(_, options, _)| options.gateway.unpinned_resumes(&policy))?;
+    let finding = Diagnostic::of_file(file, "resume-in-backup", message);
+    Some(Diagnostic { severity: Severity::Warning, ..finding })
 }
 
 /// What a valid policy relies on, and no check can confirm.

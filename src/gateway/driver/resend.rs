@@ -9,7 +9,7 @@ use http::header::{DATE, RETRY_AFTER};
 use protocol::internal::Command;
 use protocol::internal::execution::resend::{Input, Output, Resender, Schedule};
 use protocol::internal::execution::{ClientResponse, Disposition, Event, Upstream};
-use protocol::internal::journal::{Miss, Progress, origin_of};
+use protocol::internal::journal::{Journal, Miss, Progress, origin_of};
 use protocol::internal::next::is_left_to_cluster;
 use protocol::{HolderId, Millis, Timestamp, Token};
 use tokio::time::{Instant, sleep};
@@ -204,6 +204,10 @@ impl Driver {
             let pin = self.resender.journal().and_then(|journal| journal.pin.as_ref());
             let is_failover =
                 pin.is_some_and(|pin| origin_of(&pin.database) == origin_of(&database.id));
+            // A key that a restore has lost is not bound yet, and could begin anew in a backup.
+            if self.is_declined && self.resender.journal().is_some_and(Journal::is_bound) {
+                upstream.seek_database();
+            }
             match self.is_declined {
                 true => *is_conclusive = upstream.note_declined() || is_failover,
                 false => upstream.stay(),

@@ -3,6 +3,8 @@
 //! Ordinary replicas race each other, so a request that finds one busy goes to the next. A backup
 //! must not join that race, because it may have other data. It gets a turn of its own, after every
 //! ordinary replica has failed to connect. Nothing has been sent by then.
+//!
+//! The exception is a request that [seeks its database](Upstream::seek_database).
 
 use std::sync::Arc;
 

@@ -50,6 +50,8 @@ pub(crate) struct Upstream {
     stays: bool,
     /// How often each replica has lacked the request's journal or database; empty until one has.
     declined: Vec<u32>,
+    /// Whether the request can run in only one database, which a backup may have as well.
+    seeks_database: bool,
 }
 
 impl Upstream {
@@ -74,6 +76,7 @@ impl Upstream {
             avoided: None,
             stays: false,
             declined: Vec::new(),
+            seeks_database: false,
         }
     }
 
@@ -121,12 +124,21 @@ impl Upstream {
     }
 
     /// Notes that the replica of the previous attempt cannot run this request, so that all others
-    /// come first. Returns whether every replica of its kind has now declined.
+    /// come first. Returns whether every replica that could have it has now declined.
     pub(crate) fn note_declined(&mut self) -> bool {
         self.declined.resize(self.replicas.len(), 0);
         let Some(replica) = &self.avoided else { return !self.declined.contains(&0) };
         self.declined[replica.index] += 1;
+        if self.seeks_database {
+            return !self.declined.contains(&0);
+        }
         self.peers_of(replica).all(|peer| self.declined[peer.index] > 0)
+    }
+
+    /// Makes this handle treat backups like ordinary replicas. That is safe once its request has
+    /// begun in a database, because every replica with another one declines it.
+    pub(crate) fn seek_database(&mut self) {
+        self.seeks_database = true;
     }
 
     /// A single replica with its own pool.
@@ -208,7 +220,7 @@ impl Upstream {
         }
 
         let deadlines = Deadlines { send_by: self.send_by(deadline), connect_by: deadline };
-        let mut connection = if self.has_backups() {
+        let mut connection = if self.has_backups() && !self.seeks_database {
             Box::pin(self.connect_in_turns(fresh, deadlines)).await?
         } else {
             self.connect_to_any(&self.ranked(), fresh, deadlines).await?

@@ -17,7 +17,7 @@ pub(crate) struct Upstreams {
     /// Serves all services if `by_service` is empty, as in `oncegate dev`. Otherwise it has no
     /// replicas: a service without an address can replay, but cannot execute.
     fallback: Upstream,
-    has_health_checks: bool,
+    options: GatewayOptions,
 }
 
 impl Upstreams {
@@ -41,12 +41,12 @@ impl Upstreams {
         Self {
             by_service: upstreams.collect(),
             fallback: Upstream::start("", &fallback, &pool),
-            has_health_checks: options.upstreams.values().any(|it| it.health_check.is_some()),
+            options: options.clone(),
         }
     }
 
     pub(crate) fn has_health_checks(&self) -> bool {
-        self.has_health_checks
+        self.options.upstreams.values().any(|upstream| upstream.health_check.is_some())
     }
 
     /// The results of the health checks. A service without one neither passes nor has an outage.
@@ -72,8 +72,11 @@ impl Upstreams {
         self.by_service.is_empty() || self.by_service.contains_key(service.unwrap_or_default())
     }
 
-    /// Warns about services that only the policy or only the process file defines.
+    /// Warns where the policy and the process file do not fit each other.
     pub(crate) fn warn_about_mismatches(&self, policy: &Policy) {
+        if let Some(warning) = self.options.unpinned_resumes(policy) {
+            tracing::warn!("{warning}");
+        }
         if self.by_service.is_empty() {
             return;
         }

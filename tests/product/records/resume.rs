@@ -1,5 +1,6 @@
 //! `on_unknown = "resume"`, against an upstream that responds from a script.
 
+mod backups;
 mod claims;
 mod databases;
 mod faults;

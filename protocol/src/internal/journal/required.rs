@@ -387,7 +387,7 @@ impl Journal {
     }
 
     /// Whether the pinned database may have steps from before the current attempt.
-    fn is_bound(&self) -> bool {
+    pub fn is_bound(&self) -> bool {
         let was_used = |pin: &Pin| pin.is_kept || pin.was_used_earlier();
         self.is_revived || self.pin.iter().any(|pin| was_used(pin) && !pin.database.is_empty())
     }
