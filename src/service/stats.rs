@@ -3,6 +3,7 @@
 //! It reads the existing metrics once per interval, so it adds nothing to the request path.
 
 pub(crate) mod certificates;
+pub(crate) mod check_failures;
 pub(crate) mod resources;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -80,6 +81,7 @@ async fn report(client: Client, metrics: PrometheusHandle) {
         (report.series, report.operations) = recent.add(reading);
         let own = report.operations.entry(PROCESS.to_owned()).or_default();
         own.extend(Ledger::local().to_values());
+        own.extend(check_failures::to_values());
         resources::update(own);
         let expiring = certificates::expiring(at);
         reminder.remind(&expiring, at);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::service::stats::resources::by_process;
-use crate::service::stats::{AVAILABLE, REGION};
+use crate::service::stats::{AVAILABLE, REGION, check_failures};
 use crate::telemetry::metrics::gateway::BACKUP_ROLE;
 
 /// A service of one gateway, whose ordinary replicas all fail their checks or refuse connections.
@@ -20,6 +20,16 @@ pub(crate) struct LostUpstreamView {
     pub(crate) service: String,
     /// Whether a replica of `upstream_backup` gets the requests.
     pub(crate) uses_backup: bool,
+    /// The answer with which an ordinary replica fails its health check, if it gives one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) failed_check: Option<FailedCheckView>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub(crate) struct FailedCheckView {
+    /// The path of `health_check`, without its query.
+    pub(crate) path: String,
+    pub(crate) status: u16,
 }
 
 /// Whether any replica of each kind is available.
@@ -54,6 +64,9 @@ impl LostUpstreamView {
             region: region.map(str::to_owned),
             service: service.to_owned(),
             uses_backup: available.backup,
+            failed_check: check_failures::of_service(values, service).map(|failure| {
+                FailedCheckView { path: failure.path.to_owned(), status: failure.status }
+            }),
         })
         .collect()
     }

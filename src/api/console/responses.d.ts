@@ -197,6 +197,11 @@ type EndedScopeView = {
   tenant?: string | null;
 };
 
+type FailedCheckView = {
+  path: string;
+  status: number;
+};
+
 type FeatureVersionView = {
   active: number;
   supported: number;
@@ -241,6 +246,7 @@ type LookupVerdict = {
 };
 
 type LostUpstreamView = {
+  failed_check?: FailedCheckView | null;
   process: string;
   region?: string | null;
   service: string;

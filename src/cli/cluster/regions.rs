@@ -31,9 +31,21 @@ fn upstream_line(lost: &LostUpstreamView) -> String {
         name => format!("service {name}"),
     };
 
+    let check = lost.failed_check.as_ref();
+    let answer =
+        check.map(|check| format!("health_check gets {} for {}", check.status, check.path));
+    let detail = answer.as_ref().map(|answer| format!("; {answer}")).unwrap_or_default();
+
+    // An API reports its own trouble with a server error. Any other status is the check's fault.
+    let is_misdirected = check.is_some_and(|check| check.status < 500);
     if lost.uses_backup {
-        format!("BACKUP IN USE: {gateway} has lost {service}, and uses upstream_backup")
+        format!("BACKUP IN USE: {gateway} has lost {service}, and uses upstream_backup{detail}")
+    } else if is_misdirected {
+        format!(
+            "HEALTH CHECK FAILS: {gateway} cannot tell whether {service} works, so failover is \
+             unreliable{detail}"
+        )
     } else {
-        format!("API UNREACHABLE: {gateway} has no working replica of {service}")
+        format!("API UNREACHABLE: {gateway} has no working replica of {service}{detail}")
     }
 }

@@ -60,7 +60,13 @@ impl Upstream {
         let replicas = (0..settings.all_urls().count()).map(|index| {
             let replica = Arc::new(Replica::new(service, index, settings));
             if let Some(check) = settings.health_check.clone() {
-                tokio::spawn(health_check::run(check, Arc::clone(&replica), Arc::downgrade(pool)));
+                let pool = Arc::downgrade(pool);
+                tokio::spawn(health_check::run(
+                    service.to_owned(),
+                    check,
+                    Arc::clone(&replica),
+                    pool,
+                ));
             }
             replica
         });

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use axum::body::Body;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, TE, USER_AGENT};
-use http::{Method, Request};
+use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -13,6 +13,7 @@ use super::pool::Pool;
 use super::replica::Replica;
 use super::version::RequestKind;
 use crate::config::process::upstream::HealthCheck;
+use crate::service::stats::check_failures;
 
 /// The method of gRPC's standard health service.
 const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
@@ -23,8 +24,18 @@ const GRPC_REQUEST: &[u8] = &[0; 5];
 /// The frame of a `HealthCheckResponse` with the status `SERVING`.
 const GRPC_SERVING: &[u8] = &[0, 0, 0, 0, 2, 8, 1];
 
+/// The replica has answered, but not with a success.
+#[derive(Debug, thiserror::Error)]
+#[error("status {0}")]
+struct ErrorStatus(StatusCode);
+
 /// Checks a replica until its gateway is dropped.
-pub(super) async fn run(check: HealthCheck, replica: Arc<Replica>, pool: Weak<Pool>) {
+pub(super) async fn run(
+    service: String,
+    check: HealthCheck,
+    replica: Arc<Replica>,
+    pool: Weak<Pool>,
+) {
     let mut failures = 0;
     while let Some(pool) = pool.upgrade() {
         let started = Instant::now();
@@ -34,6 +45,13 @@ pub(super) async fn run(check: HealthCheck, replica: Arc<Replica>, pool: Weak<Po
         replica.health.note_silence((Instant::now() >= deadline).then_some(started));
         let result = result.unwrap_or_else(|_| Err("timed out".into()));
         replica.health.note_check(started, result.is_ok());
+        if !replica.is_backup {
+            let answer =
+                result.as_ref().err().and_then(|error| error.downcast_ref::<ErrorStatus>());
+            let status = answer.map(|ErrorStatus(status)| status.as_u16());
+            check_failures::note(&service, replica.index, check.path.path(), status);
+        }
+
         // A check that has hung has had its pause, so the next one confirms the outage at once.
         let next = if result.is_ok() { Instant::now() } else { started } + check.interval;
         match result {
@@ -84,7 +102,7 @@ async fn probe(
         start.extend(data.iter().take(GRPC_SERVING.len() - start.len()));
     }
     if !head.status.is_success() {
-        return Err(format!("status {}", head.status).into());
+        return Err(ErrorStatus(head.status).into());
     }
     if is_grpc && start != GRPC_SERVING { Err("not SERVING".into()) } else { Ok(()) }
 }

@@ -123,6 +123,22 @@ fn backup_runs_a_payment_once_and_the_status_names_it() {
 }
 
 #[test]
+fn status_names_a_health_check_whose_path_the_api_lacks() {
+    run(async {
+        let api = Api::start().await;
+        let mut setup = Setup::single(operators(), api.address);
+        setup.gateway = CHECK.replace("/healthz", "/health?token=hunter2");
+        let cluster = setup.start().await;
+
+        let answer = "health_check gets 404 for /health\n";
+        until("the status names it", async || status(&cluster).await.contains(answer)).await;
+        let printed = status(&cluster).await;
+        assert!(printed.contains("HEALTH CHECK FAILS: node 1"), "{printed}");
+        assert!(!printed.contains("API UNREACHABLE"), "{printed}");
+    });
+}
+
+#[test]
 fn cut_off_gateway_is_named_in_the_record_that_it_later_completes() {
     run(async {
         let upstream = Upstream::start().await;

@@ -19,15 +19,21 @@ export function authEndpointNotice({ auth_endpoint: { failed = 0 } = {} }) {
 }
 
 /** @param {LostUpstreamView} lost */
-export function lostUpstreamNotice({ process, region, service, uses_backup: usesBackup }) {
+export function lostUpstreamNotice(lost) {
+  const { process, region, service, failed_check: check } = lost;
   const gateway = region ? `${process} in ${region}` : process;
   const name = service ? `Service ${service}` : "The API";
-  if (usesBackup) {
+  const answer = check && ` The health check gets ${check.status} for ${check.path}.`;
+  if (lost.uses_backup) {
     const title = h("strong", {}, `${name} is served by its backup. `);
-    return notice("warn", title, `No ordinary replica works for ${gateway}.`);
+    return notice("warn", title, `No ordinary replica works for ${gateway}.`, answer);
+  }
+  if (check && check.status < 500) {
+    const title = h("strong", {}, `${name} fails its health check. `);
+    return notice("bad", title, `Failover is unreliable for ${gateway}.`, answer);
   }
   const title = h("strong", {}, `${name} is unreachable. `);
-  return notice("bad", title, `No replica works for ${gateway}.`);
+  return notice("bad", title, `No replica works for ${gateway}.`, answer);
 }
 
 /** @param {UpstreamStats} upstream */
