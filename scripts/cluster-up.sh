@@ -25,7 +25,7 @@
 # Environment: ONCEGATE_BIN names the binary; otherwise a release build is made.
 #
 # Stop it with scripts/cluster-down.sh; what it stored stays in DIR for the next start. Without other options than --dir, the
-# script repeats its previous ones, which brings a killed node back.
+# script repeats its previous ones with the same binary, which brings a killed node back.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")/.." && pwd)
@@ -34,6 +34,7 @@ balancer='' health_check='' backup_replica=''
 [[ ${1-} != --dir ]] || { dir=$2 && shift 2; }
 if (($# == 0)) && [[ -s $dir/options ]]; then
     while IFS= read -r option; do set -- "$@" "$option"; done <"$dir/options"
+    [[ -n ${ONCEGATE_BIN-} || ! -s $dir/binary ]] || ONCEGATE_BIN=$(<"$dir/binary")
 fi
 while (($#)); do
     case $1 in
@@ -81,6 +82,9 @@ read -r nodes regions <"$dir/nodes"
 printf '%s\n' --upstream "$upstream" --port "$port" --policy "${policy:+$(realpath "$policy")}" --shards "$shards" \
     --delay "$delay" --round-trips "$round_trips" --health-check "$health_check" --balancer "$balancer" \
     ${backup_replica:+--backup-replica} >"$dir/options"
+# The next start may be in another directory. An empty file stands for the release build.
+: >"$dir/binary"
+[[ -z ${ONCEGATE_BIN-} ]] || realpath "$(command -v "$bin")" >"$dir/binary"
 names=(eu-west us-east ap-south sa-east af-south)
 region() { echo "${names[($1 - 1) % regions]}"; }
 
