@@ -21,6 +21,7 @@ use crate::cli::response::decode;
 use crate::config::{ConfigError, Diagnostic, Policy, Process};
 use crate::service::backend::Store;
 use crate::service::encryption::Encryption;
+use crate::service::policy::lockout::LAST_ADMIN;
 use crate::service::policy::{self, ApplyError, PolicyUpdate, Purpose};
 use crate::telemetry::text::printable;
 
@@ -182,13 +183,21 @@ fn apply(args: &ApplyArgs) -> Result<(), CliError> {
 
 /// Posts a change, and prints its result. `file` names the policy in diagnostics.
 fn submit(api: &ApiArgs, body: PolicyBody, file: &Path) -> Result<(), CliError> {
-    if !body.check && confirm::may_ask(file, &body.policy, api.json) {
-        let check = PolicyBody { check: true, ..body.clone() };
-        let checked: ApplyPolicyResponse =
-            decode(&api.post_file(PATH, check, file, APPLY_TIMEOUT)?)?;
-        confirm::ask(checked.warnings.iter().map(|warning| (&*warning.rule, &*warning.message)))?;
+    let lockout = confirm::warning(api, file, &body.policy);
+    if let Some(warning) = &lockout
+        && !body.check
+        && confirm::has_person(api.json)
+    {
+        // An invalid policy gets its errors, and no question.
+        api.post_file(PATH, PolicyBody { check: true, ..body.clone() }, file, APPLY_TIMEOUT)?;
+        confirm::ask(warning)?;
     }
-    print(&api.post_file(PATH, body, file, APPLY_TIMEOUT)?, api.json)
+
+    let mut response = api.post_file(PATH, body, file, APPLY_TIMEOUT)?;
+    if let Some(warning) = lockout {
+        confirm::add_to(&mut response, warning);
+    }
+    print(&response, api.json)
 }
 
 /// Applies the policy over the peer protocol.
@@ -228,10 +237,13 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
             other => CliError::Message(other.to_string()),
         };
         let applied = async {
-            if confirm::may_ask(&args.file, &update.text, args.api.json) {
+            if confirm::has_person(args.api.json)
+                && confirm::lacks_operator(&args.file, &update.text)
+            {
                 let check = PolicyUpdate { check: true, ..update.clone() };
                 let warnings = policy::apply(&store, check).await.map_err(failed)?.warnings;
-                confirm::ask(warnings.iter().map(|warning| (warning.rule, &*warning.message)))?;
+                let lockout = warnings.iter().find(|warning| warning.rule == LAST_ADMIN);
+                lockout.map_or(Ok(()), confirm::ask)?;
             }
             policy::apply(&store, update).await.map_err(failed)
         };

@@ -9,11 +9,12 @@ pub(crate) const LAST_ADMIN: &str = "last-admin";
 
 const WAY_BACK: &str = "Unless you mean that, add an [[admin]] to the file. Once the change is \
     active, the way back is `oncegate policy apply FILE --config oncegate.toml`, with any node's \
-    process file for oncegate.toml (docs/operations/policy.md#lost-admin-token)";
+    process file for oncegate.toml. The admin.token in a data directory of `serve` or `dev` keeps \
+    working (docs/operations/policy.md#lost-admin-token)";
 
-pub(super) fn warning(old: &Policy, new: &Policy, file: &Path) -> Option<Diagnostic> {
+pub(crate) fn warning(old: &Policy, new: &Policy, file: &Path) -> Option<Diagnostic> {
     let loss = if has_admin(old) && !has_admin(new) {
-        "the last admin, so its token gets 401 from every command and from the console"
+        "the last admin, whose token then gets 401 from every command and from the console"
     } else if has_operator(old) && !has_operator(new) {
         "the last admin that can change the policy"
     } else {
