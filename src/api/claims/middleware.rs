@@ -438,7 +438,7 @@ pub(super) async fn renew(api: Arc<Api>, call: Call) -> Result<Response, Problem
     let Outcome::Renewed { lease_until } = decided.outcome else {
         return Err(grant::refused(&api, operation, &decided));
     };
-    api.lease_stats.forget(&grant.token);
+    api.lease_stats.renewed(&grant.token);
     let rest = remaining_lease(lease_until, decided.basis.time, started);
     Ok(rendered(&outcome::renewed(grant.fence, rest)))
 }

@@ -18,9 +18,6 @@ use crate::problem::Code;
 const STATUSES_MAX: usize = 24;
 const OMITTED_HEADERS_MAX: usize = 6;
 
-/// The errors of a failover, after which a retry is served.
-pub(super) const OUTAGES: [Code; 2] = [Code::UpstreamUnreachable, Code::ShardUnavailable];
-
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Counts {
@@ -56,12 +53,16 @@ pub(crate) struct Counts {
     pub(crate) statuses: BTreeMap<u16, StatusCounts>,
     /// When the number of requests was last seen to rise.
     pub(crate) last_seen: Timestamp,
-    /// When a request last got one of the [`OUTAGES`].
+    /// When a request last got `upstream-unreachable`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    last_outage: Option<Timestamp>,
-    /// When a protected request last ran or got its replay. That may be in another process.
+    unreachable_at: Option<Timestamp>,
+    /// When a request last got `shard-unavailable`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    last_served: Option<Timestamp>,
+    unavailable_at: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    executed_at: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replayed_at: Option<Timestamp>,
 }
 
 /// The stored responses with one status.
@@ -75,7 +76,7 @@ pub(crate) struct StatusCounts {
     /// All but the successes that only asked the edge to send the request elsewhere.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) ordinary: u64,
-    /// The others. A node of 0.10.0 offers a `store` rule while either of these two counts is zero.
+    /// Equal to `stored`. A node of 0.10.0 offers a `store` rule while this or `ordinary` is zero.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) bodiless: u64,
     /// Those that set a cookie which their client is likely to need.
@@ -98,18 +99,39 @@ impl Counts {
 
     pub(super) fn count_refusal(&mut self, code: Code) {
         *self.refusals.entry(code.name().into()).or_default() += 1;
-        if OUTAGES.contains(&code) {
-            self.last_outage = Some(SystemClock.wall());
+        match code {
+            Code::UpstreamUnreachable => self.unreachable_at = Some(SystemClock.wall()),
+            Code::ShardUnavailable => self.unavailable_at = Some(SystemClock.wall()),
+            _ => {}
         }
     }
 
-    pub(super) fn note_served(&mut self) {
-        self.last_served = Some(SystemClock.wall());
+    pub(super) fn note_execution(&mut self) {
+        self.executed_at = Some(SystemClock.wall());
     }
 
-    /// Whether the route has been served since its last outage.
-    pub(super) fn has_recovered(&self) -> bool {
-        self.last_served > self.last_outage
+    pub(super) fn note_replay(&mut self) {
+        self.replayed_at = Some(SystemClock.wall());
+    }
+
+    /// A process of 0.10.0 reports no times of outages, which may have lasted to its last request.
+    pub(super) fn date_outages(&mut self) {
+        if self.refusals.contains_key(Code::UpstreamUnreachable.name()) {
+            self.unreachable_at.get_or_insert(self.last_seen);
+        }
+        if self.refusals.contains_key(Code::ShardUnavailable.name()) {
+            self.unavailable_at.get_or_insert(self.last_seen);
+        }
+    }
+
+    /// Whether this error is that of an outage, after which some process has served the route. A
+    /// replay needs no API, so it shows nothing about that.
+    pub(super) fn has_recovered_from(&self, code: &str) -> bool {
+        if code == Code::UpstreamUnreachable.name() {
+            return self.executed_at > self.unreachable_at;
+        }
+        code == Code::ShardUnavailable.name()
+            && self.executed_at.max(self.replayed_at) > self.unavailable_at
     }
 
     /// `None` if the route has too many other statuses.
@@ -128,8 +150,10 @@ impl Counts {
         add(&mut self.repeated, other.repeated);
         add(&mut self.late_releases, other.late_releases);
         self.last_seen = self.last_seen.max(other.last_seen);
-        self.last_outage = self.last_outage.max(other.last_outage);
-        self.last_served = self.last_served.max(other.last_served);
+        self.unreachable_at = self.unreachable_at.max(other.unreachable_at);
+        self.unavailable_at = self.unavailable_at.max(other.unavailable_at);
+        self.executed_at = self.executed_at.max(other.executed_at);
+        self.replayed_at = self.replayed_at.max(other.replayed_at);
 
         for (code, count) in &other.refusals {
             add(self.refusals.entry(code.clone()).or_default(), *count);

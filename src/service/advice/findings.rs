@@ -9,11 +9,12 @@ use http::header::SET_COOKIE;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::counts::{Counts, OUTAGES};
+use super::counts::Counts;
 use super::responses::FLY_REPLAY;
 use super::site::Site;
 use crate::config::OperationSettings;
 use crate::problem::Code;
+use crate::protocols::effect::exact_rule;
 
 /// Declines and validation errors. They are outcomes, which a retry is meant to get again.
 const ORDINARY_ERRORS: [u16; 9] = [400, 402, 403, 409, 410, 412, 413, 415, 422];
@@ -31,9 +32,10 @@ const UNPROTECTABLE: &str = "No policy protects a PUT or a DELETE, so each retry
 const LATE_RELEASE: &str = "A 503 frees the key, but Spring, Go's TimeoutHandler and \
     connect-timeout send one while the handler goes on. The retry then runs it again. Can this \
     route's handler still have an effect when its 503 is sent? If so, set money = true in its \
-    [[operation]], or store = { \"503\" = \"unknown\" } beside the \"store\" rules that it has or \
-    inherits. Such a key is then blocked, and its client gets an error, so also give the handler \
-    more time. If not, let the API add Idempotency-Outcome: retryable to that response. See \
+    [[operation]], and remove any on_unknown = \"expire\" there. Or set store = \
+    { \"503\" = \"unknown\" }, beside the \"store\" rules that it has or inherits. \
+    Such a key is then blocked, and its client gets an error, so also give the handler more time. \
+    If the handler has ended, let the API add Idempotency-Outcome: retryable to that response. See \
     docs/guides/advice.md#timeouts-that-look-like-refusals.";
 const REPEATED: &str = "Unless two callers chose the same key, a retry had a new token or \
     signature, and ran twice. Under \"stable\" and \"mixed\", each credential has its own keys. \
@@ -80,7 +82,7 @@ pub(super) fn of(
         return Vec::new();
     }
 
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(late_release(counts, settings));
     let mut add = |code: &str, seen: String, meaning: &str| {
         findings.push(Finding { code: code.to_owned(), seen, meaning: meaning.to_owned() });
     };
@@ -89,10 +91,6 @@ pub(super) fn of(
     if unprotected > 0 && !has(requires_key) {
         let seen = format!("{unprotected} of {} requests ran unprotected", counts.requests);
         add("unprotected", seen, if site.is_protectable() { UNPROTECTED } else { UNPROTECTABLE });
-    }
-    if counts.late_releases > 0 {
-        let seen = "a 503 freed its key after the handler had run for a second or more";
-        add("late-release", format!("{seen} ({})", counts.late_releases), LATE_RELEASE);
     }
     if counts.repeated > 0 {
         let seen = "a key ran again with the same request and another credential";
@@ -116,6 +114,27 @@ pub(super) fn of(
     findings
 }
 
+/// The one finding that is a question, and stays until the route's `settings` answer it.
+pub(super) fn late_release(
+    counts: &Counts,
+    settings: Option<&OperationSettings>,
+) -> Option<Finding> {
+    let is_answered = settings.is_some_and(|settings| {
+        settings.is_exempt || settings.money || declares_unavailable(settings)
+    });
+    let seen = "a 503 freed its key after the handler had run for a second or more";
+    (counts.late_releases > 0 && !is_answered).then(|| Finding {
+        code: "late-release".to_owned(),
+        seen: format!("{seen} ({})", counts.late_releases),
+        meaning: LATE_RELEASE.to_owned(),
+    })
+}
+
+/// Whether the route has a rule for 503, or a journal that continues the work of its handler.
+pub(super) fn declares_unavailable(settings: &OperationSettings) -> bool {
+    exact_rule(&settings.store, 503).is_some() || settings.resume.is_some()
+}
+
 /// `[defaults]` can require a key of a `PUT`, or of a route that `protect = "listed"` leaves out,
 /// to no effect.
 fn requires_key(settings: &OperationSettings) -> bool {
@@ -123,9 +142,10 @@ fn requires_key(settings: &OperationSettings) -> bool {
 }
 
 fn refusals(counts: &Counts) -> Option<String> {
-    let past: &[Code] = if counts.has_recovered() { &OUTAGES } else { &[] };
-    let is_ordinary =
-        |code: &str| ORDINARY_REFUSALS.iter().chain(past).any(|known| known.name() == code);
+    let is_ordinary = |code: &str| {
+        ORDINARY_REFUSALS.iter().any(|known| known.name() == code)
+            || counts.has_recovered_from(code)
+    };
     let refusals = counts.refusals.iter().filter(|(code, _)| !is_ordinary(code));
     joined(refusals.map(|(code, count)| format!("{code} ({count})")))
 }

@@ -25,12 +25,13 @@ impl JobCounter {
         self.counter.update(self.settings.digest, |counts| {
             counts.requests += 1;
             counts.keyed += 1;
-            if result.is_ok() {
-                counts.note_served();
-            }
             match result {
-                Ok(None) => counts.executions += 1,
+                Ok(None) => {
+                    counts.executions += 1;
+                    counts.note_execution();
+                }
                 Ok(Some(status)) => {
+                    counts.note_replay();
                     if let Some(counts) = counts.status_mut(status) {
                         counts.replayed += 1;
                     }

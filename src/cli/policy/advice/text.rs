@@ -61,7 +61,12 @@ pub(in crate::cli) fn table(list: &AdviceList) -> String {
         text += "\nA PUT or DELETE is never protected, so each of its retries runs again.\n";
     }
 
+    let has_questions =
+        !list.advice.is_empty() || routes.iter().any(|route| !route.findings.is_empty());
     text + &match routes.iter().filter(|route| route.needs_attention).count() {
+        0 if has_questions => {
+            "\nNo route is marked, but questions from before its last change are open.\n".to_owned()
+        }
         0 => "\nNothing in these requests needs attention.\n".to_owned(),
         1 => format!("\n1 route needs attention (!).\n{STRANGERS}"),
         count => format!("\n{count} routes need attention (!).\n{STRANGERS}"),

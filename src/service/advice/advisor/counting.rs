@@ -11,11 +11,11 @@ use super::Advisor;
 use crate::config::Rotation;
 use crate::problem::Code;
 use crate::protocols::REPLAYED;
-use crate::protocols::effect::{ResponseParts, exact_rule, has_only_status};
+use crate::protocols::effect::{ResponseParts, has_only_status};
 use crate::service::advice::counts::Counts;
 use crate::service::advice::routes::Counter;
 use crate::service::advice::site::SiteRef;
-use crate::service::advice::{Symptom, cookies, ledger, repeats, responses};
+use crate::service::advice::{Symptom, cookies, findings, ledger, repeats, responses};
 use crate::service::naming::key::brings_key;
 
 /// The statuses with which an API rejects a request for its caller or its path.
@@ -86,7 +86,7 @@ impl Advisor {
 
     pub(crate) fn replayed(&self, status: u16) {
         let is_first_without_cookie = self.count(|counts| {
-            counts.note_served();
+            counts.note_replay();
             counts.status_mut(status).is_some_and(|counts| {
                 counts.replayed += 1;
                 counts.replayed == 1 && counts.with_new_cookie > 0
@@ -107,18 +107,13 @@ impl Advisor {
 
     /// A response has freed its key, after the API `took` this long.
     pub(crate) fn released(&self, head: &response::Parts, body: Option<&[u8]>, took: Duration) {
-        // A journal continues the work of a handler that has gone on.
-        let is_suspect = head.status == StatusCode::SERVICE_UNAVAILABLE
-            && took >= LATE
-            && self.settings.resume.is_none();
-        if !is_suspect {
-            return;
-        }
-
         let status = head.status.as_u16();
         let response = ResponseParts { status, headers: &head.headers, body, attempt_no: 1 };
-        let is_declared = exact_rule(&self.settings.store, status).is_some();
-        if !is_declared && has_only_status(&response) {
+        let is_suspect = head.status == StatusCode::SERVICE_UNAVAILABLE
+            && took >= LATE
+            && !findings::declares_unavailable(&self.settings)
+            && has_only_status(&response);
+        if is_suspect {
             self.count(|counts| counts.late_releases += 1);
         }
     }
@@ -141,11 +136,11 @@ impl Advisor {
 
         self.count(|counts| {
             counts.executions += 1;
-            counts.note_served();
+            counts.note_execution();
             let Some(counts) = counts.status_mut(status) else { return };
             counts.stored += 1;
             counts.ordinary += u64::from(!is_rerouted);
-            counts.bodiless += u64::from(is_rerouted);
+            counts.bodiless += 1;
             counts.with_new_cookie += u64::from(has_new_cookie);
             for name in responses::omitted(&self.settings, &head.headers) {
                 counts.omit(name.as_str());

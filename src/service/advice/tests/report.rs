@@ -3,6 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
+use cluster::stats::Values;
 use http::Method;
 
 use super::{LOCKED, NOW, policy, seen, site};
@@ -108,7 +109,7 @@ fn outage_marks_a_route_until_any_process_has_served_it() {
         ("/down", Code::UpstreamUnreachable),
         ("/reused", Code::KeyReused),
     ] {
-        count(&mut working, &policy, path, Counts::note_served);
+        count(&mut working, &policy, path, Counts::note_execution);
         count(&mut failing, &policy, path, |counts| counts.count_refusal(code));
     }
     assert_eq!(marked(&shared(&[&failing, &working]), &policy).len(), 3);
@@ -116,11 +117,49 @@ fn outage_marks_a_route_until_any_process_has_served_it() {
     // The counts have times in milliseconds.
     sleep(Duration::from_millis(2));
     for path in ["/moved", "/reused"] {
-        count(&mut working, &policy, path, Counts::note_served);
+        count(&mut working, &policy, path, Counts::note_execution);
     }
+    count(&mut working, &policy, "/down", Counts::note_replay);
     let ledger = shared(&[&failing, &working]);
-    assert_eq!(marked(&ledger, &policy), ["/reused", "/down"]);
+    assert_eq!(marked(&ledger, &policy), ["/down", "/reused"]);
     assert_eq!(ledger.routes[&site(&policy, "/moved")].total().refusals.len(), 2);
+}
+
+#[test]
+fn outage_of_an_older_process_is_not_hidden_by_an_earlier_success() {
+    let row = |counts: &str| {
+        let site = r#"{"service":null,"path":"/pay","method":"POST"}"#;
+        Values::from([(format!(r#"route:[{site},{{"requests":1,{counts}}}]"#), 1)])
+    };
+    for (executed_at, is_marked) in [(4, true), (6, false)] {
+        let mut ledger = Ledger::default();
+        ledger.merge(&row(r#""refusals":{"upstream-unreachable":1},"last_seen":5"#), true);
+        ledger.merge(&row(&format!(r#""executed_at":{executed_at}"#)), true);
+        assert_eq!(marked(&ledger, &policy("")).len(), usize::from(is_marked));
+    }
+}
+
+#[test]
+fn late_release_stays_until_a_setting_answers_it() {
+    let text = "[[operation]]\nmatch = 'POST /pay'\n";
+    let mut table = Table::default();
+    count(&mut table, &policy(text), "/pay", |counts| counts.late_releases += 1);
+    let ledger = shared(&[&table]);
+
+    for (setting, findings, is_marked) in [
+        ("", 1, true),
+        ("max_execution = '2m'", 1, false),
+        ("money = true", 0, false),
+        ("store = { 503 = 'unknown' }", 0, false),
+    ] {
+        let changed = policy(&format!("{text}{setting}"));
+        let route = ledger.report(&changed, &[]).remove(0);
+        assert_eq!(
+            (route.findings.len(), route.needs_attention),
+            (findings, is_marked),
+            "{setting}"
+        );
+    }
 }
 
 #[test]

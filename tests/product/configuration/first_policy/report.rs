@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use http::Response;
@@ -16,8 +17,10 @@ use super::*;
 use crate::configuration::namings::apply;
 use crate::replication::standalone_gateways::Gateway;
 use crate::support::console::Admin;
+use crate::support::http::claims;
+use crate::support::policy::policy;
 use crate::support::upstream::{Reply, Upstream, whole};
-use crate::support::{run, until};
+use crate::support::{fresh_key, run, until};
 
 const OPERATIONS: &str = "
 [[operation]]
@@ -294,6 +297,31 @@ fn late_503_stands_out_until_the_route_is_cured() {
         assert_eq!(attention(&report(&cluster).await), expected[..1]);
         twice([cluster.gateway(0); 2], &format!("{}&again", targets[0]), &[LIVE]).await;
         assert_eq!(api.executions(&format!("{}&again", targets[0])), 1);
+    });
+}
+
+#[test]
+fn late_503_of_middleware_stands_out_after_a_renewal() {
+    run(async {
+        let api = Upstream::start().await;
+        let cluster = cluster_for(&api, &policy(&["a"], "")).await;
+        let call = async |step: &str, body: Value| {
+            let response =
+                claims(cluster.api(0), "a", &format!("/v1/claims/http{step}"), &body).await;
+            response.unwrap().json()
+        };
+        let headers = [("idempotency-key", "k")];
+        let request = json!({
+            "method": "POST", "target": "/orders", "headers": headers, "body_base64": "",
+            "caller": "ann", "attempt": fresh_key(),
+        });
+
+        let handle = &call("", request).await["handle"];
+        call("/renew", json!({ "handle": handle })).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let response = json!({ "status": 503, "headers": [], "body_base64": "" });
+        call("/complete", json!({ "handle": handle, "response": response })).await;
+        assert_eq!(attention(&report(&cluster).await), ["POST /orders: late-release"]);
     });
 }
 
