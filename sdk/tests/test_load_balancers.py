@@ -134,6 +134,8 @@ class Deployment:
             "8000": str(BALANCER),
             "0.0.0.0": own,
             "/run/nginx.pid": "pid",
+            # This is the default of HAProxy from 3.3 on.
+            "mode http\n": "mode http\n    default-server sni req.hdr(host),field(1,:)\n",
             "\nhttp {": f"\nhttp {{ access_log off; {NGINX_PATHS}",
             **dict(zip(DOCUMENTED, self.hosts, strict=True)),
         }

@@ -18,6 +18,7 @@ use crate::support::proxy::{Kind, Proxy};
 use crate::support::upstream::{Execution, Upstream, whole};
 use crate::support::{fresh_key, run, tools, until};
 
+mod availability;
 mod failover;
 mod probe;
 mod resends;
