@@ -1,9 +1,7 @@
 //! Which routes the report keeps, and which it marks.
 
-use std::thread::sleep;
-use std::time::Duration;
-
 use cluster::stats::Values;
+use cluster::{Clock, SystemClock};
 use http::Method;
 
 use super::{LOCKED, NOW, policy, seen, site};
@@ -115,7 +113,10 @@ fn outage_marks_a_route_until_any_process_has_served_it() {
     assert_eq!(marked(&shared(&[&failing, &working]), &policy).len(), 3);
 
     // The counts have times in milliseconds.
-    sleep(Duration::from_millis(2));
+    let failed_at = SystemClock.wall();
+    while SystemClock.wall() == failed_at {
+        std::hint::spin_loop();
+    }
     for path in ["/moved", "/reused"] {
         count(&mut working, &policy, path, Counts::note_execution);
     }

@@ -48,7 +48,8 @@ fn request_outlasts_a_restart_of_its_replica_beside_a_backup_with_another_databa
         library(&home, "a", SUCCEEDS);
         let restart = async {
             until("a whole search has failed", async || backup.executions("k") > 8).await;
-            bring_up(address, &home).await
+            // The task outlives its handle.
+            drop(bring_up(address, &home).await);
         };
         let retries = async {
             loop {

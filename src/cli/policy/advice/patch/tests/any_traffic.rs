@@ -1,10 +1,10 @@
 //! After any traffic, the patched policy treats every request as before, but for its timeouts.
 //!
 //! A seed gives a policy, the symptoms that processes report, and lines of the kinds that a node of
-//! 0.10.0 sends. `ADVICE_SEED=7` runs only that seed.
+//! 0.10.0 sends.
 
+use std::iter;
 use std::path::Path;
-use std::{env, iter};
 
 use cluster::stats::Values;
 use http::Method;
@@ -207,10 +207,6 @@ fn check(seed: u64) -> bool {
 
 #[test]
 fn patched_policy_names_authenticates_stores_and_releases_as_before() {
-    if let Ok(seed) = env::var("ADVICE_SEED") {
-        check(seed.parse().unwrap());
-        return;
-    }
     let changed = (0..SEEDS).filter(|seed| check(*seed)).count() as u64;
     assert!(changed > SEEDS / 3, "only {changed} seeds had a diff");
 }
