@@ -114,6 +114,18 @@ def run_program(program, *arguments):
     return subprocess.check_output(command, env=env, text=True, timeout=TIMEOUT).split()
 
 
+def test_gevent_process_exits_after_resolving_a_name(cluster, key):
+    program = """if True:
+        from gevent import monkey
+        monkey.patch_all()
+        import sys, oncegate
+
+        print(oncegate.Client(sys.argv[1], "dev").run("jobs", sys.argv[2], 1, lambda grant: 7))
+    """
+    endpoint = cluster.endpoints[0].replace("127.0.0.1", "localhost")
+    assert run_program(program, endpoint, key) == ["7"]
+
+
 @on_demand
 def test_gevent_keeps_a_lease_over_tls_while_its_hub_is_blocked(cluster, certificates, key):
     program = """if True:
@@ -136,25 +148,24 @@ def test_gevent_keeps_a_lease_over_tls_while_its_hub_is_blocked(cluster, certifi
 
 
 @on_demand
-def test_eventlet_is_refused_only_beside_a_django_database(cluster, key):
+def test_eventlet_pays_once_and_warns_only_beside_a_django_database(cluster, key):
     program = """if True:
         import eventlet
         eventlet.monkey_patch()
-        import sys, oncegate
+        import io, logging, sys, oncegate
         from django.conf import settings
-        from django.db import connection
 
+        logging.basicConfig(stream=(log := io.StringIO()))
         if sys.argv[3] == "django":
             database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
             settings.configure(DATABASES={"default": database})
-        try:
-            with oncegate.Client(sys.argv[1], "dev") as client:
-                print(client.execute("jobs", sys.argv[2], 1, lambda grant: 1).replayed)
-        except oncegate.OncegateError as error:
-            print("use gevent" in str(error), *connection.cursor().execute("SELECT 1").fetchone())
+        with oncegate.Client(sys.argv[1], "dev") as client:
+            for result in (1, 2):
+                print(client.run("jobs", sys.argv[2] + sys.argv[3], 1, lambda grant: result))
+        print(log.getvalue().count("use gevent"))
     """
-    assert run_program(program, cluster.endpoints[0], key, "django") == ["True", "1"]
-    assert run_program(program, cluster.endpoints[0], key, "plain") == ["False"]
+    assert run_program(program, cluster.endpoints[0], key, "django") == ["1", "1", "1"]
+    assert run_program(program, cluster.endpoints[0], key, "plain") == ["1", "1", "0"]
 
 
 @on_demand

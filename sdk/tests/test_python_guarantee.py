@@ -23,6 +23,7 @@ import anyio
 import httpx
 import oncegate
 import pytest
+import requests
 import sqlalchemy
 from fastapi import Depends, FastAPI, Response
 from harness import HERE, TIMEOUT
@@ -151,6 +152,47 @@ def test_finished_work_without_a_json_form_still_completes_its_key():
     cycle.append(cycle)
     cursor = sqlite3.connect(":memory:").execute("SELECT 1")
     for key, result in enumerate([future("set_result", 1), io.StringIO(), cursor, cycle, object()]):
+        with pytest.raises(oncegate.SerializationError):
+            client.run("jobs", key, 1, lambda grant, result=result: result)
+        assert next_run(client, key) == "NotReplayableError"
+
+
+class Payouts:
+    def __iter__(self):
+        yield "paid"
+
+
+class Slotted:
+    __slots__ = ("content", "unset")
+
+    def __init__(self, content):
+        self.content = content
+
+
+@dataclass
+class Receipt:
+    id: object
+    refund: object
+
+
+def test_object_that_hides_unfinished_work_leaves_the_outcome_unknown():
+    client = InMemoryClient()
+    holder = types.SimpleNamespace
+    results = [Payouts(), [Payouts()], holder(id=1, items=generate()), Slotted([future()])]
+    results += [holder(inner=Slotted(generate())), Receipt(1, generate()), Receipt(print, print)]
+    for key, result in enumerate(results):
+        with pytest.raises(TypeError, match="unfinished work"):
+            client.run("jobs", key, 1, lambda grant, result=result: result)
+        assert next_run(client, key) == "IndeterminateError"
+
+
+def test_object_with_data_completes_its_key():
+    client = InMemoryClient()
+    list(drained := generate())
+    results = [Receipt(1, print), {"id": 1, "refund": print}, Slotted(drained), Slotted(print)]
+    results += [Slotted(future("cancel")), httpx.Response(200, content=generate())]
+    results += [requests.Response(), sqlalchemy.create_engine("sqlite://")]
+    for key, result in enumerate(results):
         with pytest.raises(oncegate.SerializationError):
             client.run("jobs", key, 1, lambda grant, result=result: result)
         assert next_run(client, key) == "NotReplayableError"

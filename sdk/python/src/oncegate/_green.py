@@ -7,14 +7,39 @@ the logging handlers, cannot be shared with one.
 """
 
 import asyncio
+import logging
 import os
 import sys
 from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import cache
 from importlib import import_module
-
-from ._errors import OncegateError
+from typing import ParamSpec, TypeVar
 
 Action = Callable[[], object]
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class _Greenlets(ThreadPoolExecutor):
+    """Resolves the loop's host names. asyncio accepts only a subclass of this pool.
+
+    The pool's own workers would be green threads of the loop's thread, and Python's attempt to join
+    them from the main thread would keep the process from exiting.
+    """
+
+    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
+
+        def run() -> None:
+            try:
+                future.set_result(fn(*args, **kwargs))
+            except Exception as error:
+                future.set_exception(error)
+
+        import_module("gevent").spawn(run)
+        return future
 
 
 def uses_gevent() -> bool:
@@ -33,6 +58,7 @@ def start_in_real_thread() -> asyncio.AbstractEventLoop:
         except Exception as error:
             created.put(error)
             return
+        loop.set_default_executor(_Greenlets())
         created.put(loop)
         loop.run_forever()
         loop.close()
@@ -63,13 +89,18 @@ def messenger() -> Callable[[Action], None]:
     return send
 
 
-def require_supported() -> None:
-    """Raise if starting the event loop would break the application's queries."""
+def warn_if_unsupported() -> None:
+    """A refusal would break the programs that make no query, such as one that only pays."""
     patcher = sys.modules.get("eventlet.patcher")
     if patcher and patcher.is_monkey_patched("thread") and _django_refuses_loops():
-        raise OncegateError(
-            "under eventlet, Django would refuse every query while this client runs; use gevent"
-        )
+        _warn_of_eventlet()
+
+
+@cache
+def _warn_of_eventlet() -> None:
+    logging.getLogger("oncegate").warning(
+        "under eventlet, Django refuses every query once this client has run; use gevent"
+    )
 
 
 def _django_refuses_loops() -> bool:

@@ -84,7 +84,7 @@ class Runner:
     def run(
         self, items: Sequence[tuple[Key, object]], operation: str, options: RunOptions
     ) -> list[Outcome[Any] | Exception]:
-        _green.require_supported()
+        _green.warn_if_unsupported()
         declared = blocking_declaration(options.get("journal"))
         try:
             for index, (key, payload) in enumerate(items):
