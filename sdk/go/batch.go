@@ -37,7 +37,7 @@ func RunBatch[K Key, P, T any](
 	work func(context.Context, *Grant, P) (T, error), options ...Option,
 ) []ItemResult[T] {
 	client.warnInTransaction(operation) // The items' goroutines cannot see it.
-	defer client.protocol.inFlight.begin()()
+	defer client.protocol.inFlight.beginBatch()()
 
 	batching := *client
 	if client.http != nil {

@@ -60,12 +60,17 @@ func newProtocol(send sender, config Config) protocol {
 }
 
 // Close waits up to two request timeouts for runs and protected requests to end, and for unused
-// claims to be released. Call it before the process exits, and not from their work. An error means
-// that some keys may become indeterminate.
+// claims to be released. It does not wait for the work of its own goroutine. Call it before the
+// process exits. An error, or a warning in the log, means that some keys may become indeterminate.
 func (c *Client) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*c.protocol.requestTimeout)
 	defer cancel()
-	err := cmp.Or(c.protocol.inFlight.wait(ctx), c.protocol.recovery.wait(ctx, allKeys))
+	err := c.protocol.recovery.wait(ctx, allKeys)
+	// The work that ends meanwhile may leave more claims to release.
+	hasEnded := c.protocol.inFlight.wait(ctx) && c.protocol.recovery.wait(ctx, allKeys) == nil
+	if !hasEnded && err == nil {
+		c.protocol.log.Warn("oncegate: some work has not ended, so keys may become indeterminate")
+	}
 	c.protocol.recovery.stop()
 	if c.http != nil {
 		c.http.client.CloseIdleConnections()

@@ -39,14 +39,15 @@ func TestDeferredResultTypeIsRefusedBeforeTheClaim(t *testing.T) {
 func TestDeferredWorkInAResultLeavesTheOutcomeUnknown(t *testing.T) {
 	type future struct{ done chan struct{} }
 	type receipt struct {
-		ID  string
-		Pay func() error
+		ID       string
+		Payments sequence
 	}
+	type task struct{ Pay, Undo func() }
 	releasesAll := WithErrorPolicy(NothingSent)
 	for _, result := range []any{
 		sequence(onePayment), make(chan int), []any{1, func() {}},
 		map[string]any{"paid": []*future{{make(chan struct{})}}},
-		receipt{"po_1", func() error { return nil }},
+		receipt{"po_1", onePayment}, task{Pay: func() {}},
 	} {
 		client := NewInMemory()
 		_, err := Run(background, client, "jobs", "k", 1, returning(result, nil), releasesAll)
@@ -74,7 +75,13 @@ func TestFinishedWorkCompletesItsKey(t *testing.T) {
 	cycle := []any{nil, nil}
 	cycle[0], cycle[1] = cycle, cycle
 	request := &http.Request{Cancel: make(chan struct{})}
-	for _, result := range []any{cycle, struct{ Undo func() }{}, &http.Response{Request: request}} {
+	type payout struct {
+		ID     string
+		Cancel any
+	}
+	for _, result := range []any{
+		cycle, struct{ Undo func() }{}, &http.Response{Request: request}, payout{"po_1", func() {}},
+	} {
 		client := NewInMemory()
 		expect(t, kindOfRun(client, result), ErrNotReplayable)
 		expect(t, retry(client), ErrNotReplayable)

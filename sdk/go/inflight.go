@@ -3,50 +3,84 @@ package oncegate
 import (
 	"context"
 	"sync"
+
+	"oncegate/internal/hosts"
 )
 
-// inFlight counts the runs and requests that have yet to report their outcomes. A server's shutdown
+// inFlight has the runs and requests that have yet to report their outcomes. A server's shutdown
 // does not wait for all of them: a handler outlives its connection behind a timeout layer, and in
 // HTTP/2. A [sync.WaitGroup] would not do, because a run may begin during the wait.
 type inFlight struct {
-	mu    sync.Mutex
-	count int
-	// idle is closed when count returns to zero.
-	idle chan struct{}
+	mu      sync.Mutex
+	flights map[*flight]bool
 }
 
-// begin counts one more until end is called, which must happen once.
+type flight struct {
+	goroutine string
+	ended     chan struct{}
+	// mayAwaitWork is set if it may be waiting for other work, which must not wait for it in turn.
+	mayAwaitWork bool
+}
+
+// begin counts the work of this goroutine until end is called, which must happen once.
 func (f *inFlight) begin() (end func()) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.count++; f.count == 1 {
-		f.idle = make(chan struct{})
-	}
-	return f.end
+	return f.add(&flight{goroutine: hosts.GoroutineName()})
 }
 
-func (f *inFlight) end() {
+// beginBatch is like begin, for a call that waits for its items on other goroutines.
+func (f *inFlight) beginBatch() (end func()) { return f.add(&flight{mayAwaitWork: true}) }
+
+func (f *inFlight) add(added *flight) (end func()) {
+	added.ended = make(chan struct{})
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.count--; f.count == 0 {
-		close(f.idle)
+	if f.flights == nil {
+		f.flights = map[*flight]bool{}
 	}
-}
+	f.flights[added] = true
 
-// wait fails if ctx ends while any are left.
-func (f *inFlight) wait(ctx context.Context) error {
-	for {
+	return func() {
 		f.mu.Lock()
-		count, idle := f.count, f.idle
-		f.mu.Unlock()
+		defer f.mu.Unlock()
+		delete(f.flights, added)
+		close(added.ended)
+	}
+}
 
-		if count == 0 {
-			return nil
-		}
+// wait reports whether all have ended before ctx, apart from those that wait for the caller.
+func (f *inFlight) wait(ctx context.Context) bool {
+	isInWork := f.markOwn()
+	for next := f.next(isInWork); next != nil; next = f.next(isInWork) {
 		select {
-		case <-idle:
+		case <-next.ended:
 		case <-ctx.Done():
-			return errorf(ErrInProgress, "some runs or requests have not ended")
+			return false
 		}
 	}
+	return true
+}
+
+// markOwn notes that the work of this goroutine waits, and reports whether it has any.
+func (f *inFlight) markOwn() (hasAny bool) {
+	name := hosts.GoroutineName()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for running := range f.flights {
+		if name != "" && running.goroutine == name {
+			running.mayAwaitWork = true
+			hasAny = true
+		}
+	}
+	return hasAny
+}
+
+func (f *inFlight) next(isInWork bool) *flight {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for running := range f.flights {
+		if !isInWork || !running.mayAwaitWork {
+			return running
+		}
+	}
+	return nil
 }

@@ -80,23 +80,42 @@ func (s deferredSearch) inFields(value reflect.Value) reflect.Type {
 		return nil // Its request has functions, but the call has been made.
 	}
 
-	hasData, hidesWork := false, false
+	hasData := false
+	var callback, hidden reflect.Type
 	for _, field := range reflect.VisibleFields(value.Type()) {
 		content, err := value.FieldByIndexErr(field.Index)
 		switch kind := content.Kind(); {
 		case err != nil || IsEmbeddedStruct(field) || IsOmitted(value, field):
+		case field.IsExported() && isCallback(content):
+			if found := s.in(content); found != nil {
+				callback = found
+			}
 		case field.IsExported():
 			if found := s.in(content); found != nil {
 				return found
 			}
 			hasData = true
-		case kind == reflect.Func || kind == reflect.Chan:
-			hidesWork = hidesWork || !content.IsNil()
+		case (kind == reflect.Func || kind == reflect.Chan) && !content.IsNil():
+			hidden = value.Type() // A future or a lazy value keeps all of its state to itself.
 		}
 	}
-	// A future or a lazy value keeps all of its state to itself.
-	if hidesWork && !hasData {
-		return value.Type()
+	switch {
+	case hasData:
+		return nil // Beside data, a function is an offer such as Cancel, and not the work itself.
+	case callback != nil:
+		return callback
 	}
-	return nil
+	return hidden
+}
+
+// isCallback reports whether the value is a function other than an iterator.
+func isCallback(value reflect.Value) bool {
+	if value.Kind() == reflect.Interface {
+		value = value.Elem()
+	}
+	if value.Kind() != reflect.Func {
+		return false
+	}
+	kind := value.Type()
+	return kind.NumIn() != 1 || kind.NumOut() != 0 || kind.In(0).Kind() != reflect.Func
 }

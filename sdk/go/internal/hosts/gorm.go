@@ -43,7 +43,7 @@ func CheckOutsideStep(ctx context.Context) error {
 }
 
 func noteRefusal() {
-	name := goroutineName()
+	name := GoroutineName()
 	if name == "" {
 		core.WarnOnce(slog.Default(), "this version of Go does not show which step has written "+
 			"outside its transaction, so the steps that run beside it fail too; upgrade oncegate")
@@ -59,7 +59,7 @@ func noteRefusal() {
 func (All) RunGuardedWork(work func()) (strayed core.Answer) {
 	namelessBefore := namelessRefusals.Load()
 	defer func() {
-		if refusedCount.Load() > 0 && refusedGoroutines.CompareAndDelete(goroutineName(), true) {
+		if refusedCount.Load() > 0 && refusedGoroutines.CompareAndDelete(GoroutineName(), true) {
 			refusedCount.Add(-1)
 			strayed = core.Yes
 		}

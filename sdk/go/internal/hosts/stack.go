@@ -113,9 +113,9 @@ func RunProtected(execute func()) { execute() }
 
 var stackHeading = regexp.MustCompile(`^goroutine ([1-9]\d*) `)
 
-// goroutineName returns the number in the heading of the goroutine's stack trace, or "" if the
+// GoroutineName returns the number in the heading of the goroutine's stack trace, or "" if the
 // heading has another form. It is slow.
-func goroutineName() string {
+func GoroutineName() string {
 	var heading [64]byte
 	length := runtime.Stack(heading[:], false)
 	if found := stackHeading.FindSubmatch(heading[:length]); found != nil {

@@ -15,6 +15,9 @@ import (
 const ginAdvice = "in a gin chain, use oncegin in place of an adapter that calls c.Next, " +
 	"or gin.WrapH for a net/http handler"
 
+const wrappedWriterAdvice = "a middleware has replaced gin's writer, so a response can be stored " +
+	"and replayed without its body; use oncegin in place of an adapter that calls c.Next"
+
 // ServeInGinChain corrects an adapter that ignores our writer, and that does not call c.Abort.
 func ServeInGinChain(
 	log *slog.Logger, serve Layer, w http.ResponseWriter, r *http.Request, next http.Handler,
@@ -31,7 +34,7 @@ func ServeInGinChain(
 
 	core.WarnOnce(log, ginAdvice)
 	own := w.(hosts.GinWriter)
-	chain := splitGinWriter(own)
+	chain := splitGinWriter(log, own)
 	defer chain.restore()
 	if outer != nil {
 		chain.context = outer.context // The writer may be a copy, which lies in no context.
@@ -54,10 +57,11 @@ type ginChain struct {
 	isLate  bool
 }
 
-func splitGinWriter(own hosts.GinWriter) *ginChain {
+func splitGinWriter(log *slog.Logger, own hosts.GinWriter) *ginChain {
 	original := reflect.Indirect(reflect.ValueOf(own))
 	target := hosts.EmbeddedWriter(original)
 	if original.Type().PkgPath() != hosts.GinPackage || !target.CanSet() {
+		core.WarnOnce(log, wrappedWriterAdvice)
 		return &ginChain{own: own, downstream: own}
 	}
 	copied := reflect.New(original.Type())
