@@ -52,8 +52,8 @@ final class Claim {
     this.tag = tag;
   }
 
-  /** Makes the client's {@code close} wait until the returned action runs. */
-  Runnable holdClient() {
+  /** Makes the client's {@code close} wait until the returned entry ends. */
+  InFlight.Entry holdClient() {
     return protocol.inFlight().begin();
   }
 

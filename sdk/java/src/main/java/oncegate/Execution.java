@@ -1,6 +1,10 @@
 package oncegate;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import jakarta.servlet.FilterChain;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.ServletRequest;
+import jakarta.servlet.ServletResponse;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
@@ -25,14 +29,15 @@ final class Execution extends HeldExchange {
   private final Lease lease;
   private final String key;
   /** Lets the client close, once the outcome is reported. */
-  private final Runnable end;
+  private final InFlight.Entry running;
   private final long started = System.nanoTime();
   private volatile boolean hasJournalFilter;
 
-  Execution(Lease lease, HttpServletRequest request, HttpServletResponse client, Runnable end) {
+  Execution(
+      Lease lease, HttpServletRequest request, HttpServletResponse client, InFlight.Entry running) {
     super(client);
     this.lease = lease;
-    this.end = end;
+    this.running = running;
     key = Objects.requireNonNullElse(request.getHeader("Idempotency-Key"), "in its content");
     lease.grant().slot().seal(); // A handler begins its attempt from the request.
     lease.grant().slot().disclaim();
@@ -60,7 +65,7 @@ final class Execution extends HeldExchange {
     String marker = marker().orElse(null);
     if (!hasBegun && !hasAttempt() && ErrorPolicy.isNothingSent(error, started)) {
       Background.run(lease::release);
-      end.run();
+      running.end();
       replace(Response.NOTHING_SENT);
     } else {
       if (marker == null || !Failures.saysElsewhere(marker)) {
@@ -70,6 +75,17 @@ final class Execution extends HeldExchange {
       deliver(isUnfinished ? Map.of("journal", marker) : Map.of(), 0);
     }
     return true;
+  }
+
+  @Override
+  public void dispatch(FilterChain chain, ServletRequest request, ServletResponse response)
+      throws IOException, ServletException {
+    running.enter();
+    try {
+      super.dispatch(chain, request, response);
+    } finally {
+      running.leave();
+    }
   }
 
   @Override
@@ -137,7 +153,7 @@ final class Execution extends HeldExchange {
       replacement = failure(error, 504, "outcome-unknown", "unknown");
     } finally {
       lease.close();
-      end.run();
+      running.end();
     }
     replace(replacement);
     return false;

@@ -135,7 +135,7 @@ public final class IdempotencyFilter implements Filter {
   private void protect(BufferedRequest request, HttpServletResponse response, FilterChain chain)
       throws IOException, ServletException {
     Claim claim = claim(request);
-    Runnable end = claim.holdClient();
+    InFlight.Entry running = claim.holdClient();
     Claimed claimed = null;
     try {
       claimed = claim.begin();
@@ -144,7 +144,7 @@ public final class IdempotencyFilter implements Filter {
       return;
     } finally {
       if (claimed == null || claimed.lease() == null) {
-        end.run(); // There is no outcome to report.
+        running.end(); // There is no outcome to report.
       }
     }
     Headers added = Headers.of(claimed.body().path("headers"));
@@ -154,7 +154,7 @@ public final class IdempotencyFilter implements Filter {
     }
     if (claimed.lease() != null) {
       warnInTransaction();
-      Execution execution = new Execution(claimed.lease(), request, response, end);
+      Execution execution = new Execution(claimed.lease(), request, response, running);
       request.setAttribute(EXECUTION, execution);
       request.setHeaders(added);
       execution.start(chain, request);

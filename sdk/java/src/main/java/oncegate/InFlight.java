@@ -1,8 +1,11 @@
 package oncegate;
 
+import java.util.List;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicReference;
 import oncegate.internal.core.Background;
 
 /**
@@ -10,27 +13,56 @@ import oncegate.internal.core.Background;
  * for them, and the threads that report are daemons.
  */
 final class InFlight {
-  private final Set<CompletableFuture<Void>> entries = ConcurrentHashMap.newKeySet();
+  private final Set<Entry> entries = ConcurrentHashMap.newKeySet();
 
-  /** Counts one more until the returned action runs, which it may do more than once. */
-  Runnable begin() {
-    CompletableFuture<Void> ended = new CompletableFuture<>();
-    entries.add(ended);
-    return () -> {
-      entries.remove(ended);
-      ended.complete(null);
-    };
+  /** Counts one more, whose work is on this thread. */
+  Entry begin() {
+    Entry entry = new Entry();
+    entries.add(entry);
+    return entry;
   }
 
-  /** Returns whether all have ended by the deadline, which is a {@link System#nanoTime}. */
+  /**
+   * Returns whether all have ended by the deadline, which is a {@link System#nanoTime}. Work that
+   * calls this waits neither for itself, nor for other work that has called it.
+   */
   boolean await(long deadline) {
-    while (!entries.isEmpty()) {
-      for (CompletableFuture<Void> ended : entries) {
-        if (!Background.await(ended, deadline - System.nanoTime())) {
-          return false;
-        }
+    Thread caller = Thread.currentThread();
+    List<Entry> own = entries.stream().filter(entry -> entry.thread.get() == caller).toList();
+    own.forEach(entry -> entry.hasWaited = true);
+
+    while (true) {
+      Optional<Entry> next =
+          entries.stream().filter(entry -> own.isEmpty() || !entry.hasWaited).findAny();
+      if (next.isEmpty()) {
+        return true;
+      }
+      if (!Background.await(next.get().ended, deadline - System.nanoTime())) {
+        return false;
       }
     }
-    return true;
+  }
+
+  /** One run or request. */
+  final class Entry {
+    private final CompletableFuture<Void> ended = new CompletableFuture<>();
+    private final AtomicReference<Thread> thread = new AtomicReference<>(Thread.currentThread());
+    private volatile boolean hasWaited;
+
+    /** The work continues on this thread. */
+    void enter() {
+      thread.set(Thread.currentThread());
+    }
+
+    /** This thread goes on to other things, although the outcome may be still to come. */
+    void leave() {
+      thread.compareAndSet(Thread.currentThread(), null);
+    }
+
+    /** It may be called more than once. */
+    void end() {
+      entries.remove(this);
+      ended.complete(null);
+    }
   }
 }

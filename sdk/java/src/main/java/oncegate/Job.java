@@ -26,14 +26,16 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
 
   /** Runs the work on this thread. Its result is stored in the background. */
   <E extends Exception> CompletableFuture<Outcome<T>> start(Work<T, E> work) throws E {
-    Runnable end = claim.holdClient();
+    InFlight.Entry running = claim.holdClient();
     try {
       CompletableFuture<Outcome<T>> outcome = claimAndRun(work);
-      outcome.whenComplete((value, error) -> end.run());
+      outcome.whenComplete((value, error) -> running.end());
       return outcome;
     } catch (Throwable error) {
-      end.run();
+      running.end();
       throw error;
+    } finally {
+      running.leave();
     }
   }
 

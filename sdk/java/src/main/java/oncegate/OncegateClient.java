@@ -63,7 +63,7 @@ public final class OncegateClient implements AutoCloseable {
 
   /**
    * Waits up to two request timeouts for runs and protected requests to end, and for unused claims
-   * to be released. Call it before exiting, and not from their work.
+   * to be released. It does not wait for the work of its own thread. Call it before exiting.
    */
   @Override
   public void close() {

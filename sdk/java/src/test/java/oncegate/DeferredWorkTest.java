@@ -44,6 +44,8 @@ class DeferredWorkTest {
 
   record Receipt(Object payment) {}
 
+  record Payout(Object id, Object offer) {}
+
   record Token(String id) implements Supplier<String> {
     @Override
     public String get() {
@@ -84,6 +86,31 @@ class DeferredWorkTest {
       placesOf(work).forEach(result -> assertUnknown(OncegateClient.inMemory(LENIENT), result));
     }
     assertUnknown(OncegateClient.inMemory(), List.of(new Object(), new Receipt(Mono.just(1))));
+  }
+
+  @Test
+  void cancelledOrFailedFuturesLeaveTheOutcomeUnknown() {
+    FutureTask<Integer> task = new FutureTask<>(() -> 1);
+    CompletableFuture<Integer> future = new CompletableFuture<>();
+    task.cancel(false);
+    future.cancel(false);
+    for (Object work : List.of(task, future, CompletableFuture.failedFuture(new IOException()))) {
+      assertUnknown(OncegateClient.inMemory(), List.of(work));
+    }
+  }
+
+  @Test
+  void beanWithDataMayOfferAFunctionOrAFuture() {
+    Runnable refund = () -> {};
+    Object failed = CompletableFuture.failedFuture(new IOException());
+    for (Object offer : List.of(refund, new CompletableFuture<>(), failed)) {
+      Object payouts = List.of(new Payout("po_1", offer));
+      Object asBeans = LENIENT.convertValue(payouts, Object.class);
+      assertEquals(asBeans, replayOf(OncegateClient.inMemory(), payouts));
+      assertUnknown(OncegateClient.inMemory(), new Payout(offer, offer));
+      assertUnknown(OncegateClient.inMemory(), new Payout("po_1", List.of(offer)));
+    }
+    assertUnknown(OncegateClient.inMemory(), new Payout("po_1", Mono.just(1)));
   }
 
   @Test

@@ -43,11 +43,28 @@ class InFlightTest {
   }
 
   @Test
+  void closeInsideWorkDoesNotWaitForThatWork() {
+    assertEquals("paid", jobs.run("k", 1, grant -> "paid" + Warnings.during(client::close)));
+  }
+
+  @Test
+  void workWaitsForOtherWorkUnlessThatWaitsToo() {
+    InFlight running = new InFlight();
+    running.begin();
+    CompletableFuture.runAsync(() -> {
+      running.begin();
+      assertFalse(running.await(System.nanoTime()));
+    }, task -> new Thread(task).start()).join();
+    assertTrue(running.await(System.nanoTime()));
+  }
+
+  @Test
   void waitEndsAtItsDeadline() {
     InFlight running = new InFlight();
-    Runnable end = running.begin();
+    InFlight.Entry entry = running.begin();
+    entry.leave();
     assertFalse(running.await(System.nanoTime() + 1000));
-    end.run();
+    entry.end();
     assertTrue(running.await(System.nanoTime()));
   }
 }

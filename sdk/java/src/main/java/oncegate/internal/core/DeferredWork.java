@@ -9,9 +9,13 @@ import com.fasterxml.jackson.databind.JsonSerializer;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.SerializationConfig;
 import com.fasterxml.jackson.databind.SerializerProvider;
+import com.fasterxml.jackson.databind.introspect.AnnotatedField;
+import com.fasterxml.jackson.databind.introspect.AnnotatedMember;
+import com.fasterxml.jackson.databind.introspect.AnnotatedMethod;
 import com.fasterxml.jackson.databind.jsontype.TypeSerializer;
 import com.fasterxml.jackson.databind.module.SimpleModule;
 import com.fasterxml.jackson.databind.module.SimpleSerializers;
+import com.fasterxml.jackson.databind.ser.PropertyWriter;
 import com.fasterxml.jackson.databind.ser.std.BeanSerializerBase;
 import java.io.IOException;
 import java.lang.reflect.Field;
@@ -25,7 +29,9 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletionStage;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
 import java.util.function.Supplier;
@@ -102,7 +108,7 @@ final class DeferredWork {
       return parts.stream().anyMatch(part -> mayHaveWorkLeft(part, seen));
     }
     Class<?> type = value.getClass();
-    return isDrained(value) || isLazy(type) || isFuture(type) && !hasFinished(value);
+    return isDrained(value) || isLazy(type) || isFuture(type) && !hasSucceeded(value);
   }
 
   /** Returns whether encoding iterates over the value, and so does its work. */
@@ -175,14 +181,45 @@ final class DeferredWork {
         .anyMatch(function -> function.isAssignableFrom(type));
   }
 
-  private static boolean hasFinished(Object future) {
+  /** A future that was cancelled or has failed may have left its work undone. */
+  private static boolean hasSucceeded(Object value) {
     try {
-      return future instanceof Future<?> own
-          ? own.isDone()
-          : ((CompletionStage<?>) future).toCompletableFuture().isDone();
-    } catch (UnsupportedOperationException cannotTell) {
+      Future<?> future =
+          value instanceof Future<?> own ? own : ((CompletionStage<?>) value).toCompletableFuture();
+      if (!future.isDone()) {
+        return false;
+      }
+      future.get();
+      return true;
+    } catch (InterruptedException cannotTell) {
+      Thread.currentThread().interrupt();
+      return false;
+    } catch (CancellationException | ExecutionException | UnsupportedOperationException failed) {
       return false;
     }
+  }
+
+  /** Returns whether the value is a bean with a property that is no work. */
+  private boolean hasData(Object owner) throws JsonMappingException {
+    if (owner == null) {
+      return false;
+    }
+    SerializerProvider provider = mapper.getSerializerProviderInstance();
+    Iterator<PropertyWriter> properties =
+        provider.findValueSerializer(owner.getClass()).properties();
+    while (properties.hasNext()) {
+      AnnotatedMember member = properties.next().getMember();
+      // A virtual property has no member that could be read.
+      boolean isReal = member instanceof AnnotatedField || member instanceof AnnotatedMethod;
+      if (isReal && isData(member.getValue(owner))) {
+        return true;
+      }
+    }
+    return false;
+  }
+
+  private static boolean isData(Object value) {
+    return value != null && !isFuture(value.getClass()) && !isFunction(value.getClass());
   }
 
   private static Failure refusal(String message) {
@@ -212,23 +249,29 @@ final class DeferredWork {
     }
   }
 
-  /** Writes a finished future as the application's mapper does, and refuses everything else. */
+  /**
+   * Writes a successful future as the application's mapper does, and refuses other work. In a bean
+   * with data, a function or a future is an offer, such as a refund, and not the work itself.
+   */
   private final class Refusal extends JsonSerializer<Object> {
     @Override
     public void serialize(Object value, JsonGenerator output, SerializerProvider provider)
         throws IOException {
-      ofFinished(value).serialize(value, output, provider);
+      ofAccepted(value, output).serialize(value, output, provider);
     }
 
     @Override
     public void serializeWithType(
         Object value, JsonGenerator output, SerializerProvider provider, TypeSerializer types)
         throws IOException {
-      ofFinished(value).serializeWithType(value, output, provider, types);
+      ofAccepted(value, output).serializeWithType(value, output, provider, types);
     }
 
-    private JsonSerializer<Object> ofFinished(Object value) throws IOException {
-      if (!isFuture(value.getClass()) || !hasFinished(value)) {
+    private JsonSerializer<Object> ofAccepted(Object value, JsonGenerator output)
+        throws IOException {
+      boolean isDone = isFuture(value.getClass()) && hasSucceeded(value);
+      Object owner = output.getOutputContext().getCurrentValue();
+      if (!isDone && (isLazy(value.getClass()) || !hasData(owner))) {
         throw new Refused(value);
       }
       return mapper.getSerializerProviderInstance().findValueSerializer(value.getClass(), null);
