@@ -13,6 +13,7 @@ import type { Grant } from "./lease.js";
 import { Pacer } from "./pacer.js";
 import { drain, type Protocol, track } from "./protocol.js";
 import { Recovery } from "./recovery.js";
+import { Running } from "./running.js";
 import { declaredOnce } from "./scope.js";
 import { BATCH_ITEMS_MAX, batched, direct } from "./transport.js";
 
@@ -48,7 +49,7 @@ export class Client {
       timeoutMs,
       requestTimeoutMs,
       recovery: new Recovery(),
-      running: new Set(),
+      running: new Running(),
     };
   }
 
@@ -109,8 +110,8 @@ export class Client {
   ): Promise<Outcome<unknown>> {
     checkWork(work, options);
     try {
-      const job = runJob(this.protocol, operation, key, payload, work, options);
-      return await track(this.protocol, job);
+      const { protocol } = this;
+      return await track(protocol, () => runJob(protocol, operation, key, payload, work, options));
     } catch (error) {
       consume(error);
       throw error;
@@ -169,19 +170,19 @@ export class Client {
     while (outcomes.length < items.length) {
       const chunk = items.slice(outcomes.length, outcomes.length + BATCH_ITEMS_MAX);
       const shared = { ...options, journal: options.journal && declaredOnce(options.journal) };
-      const runs = chunk.map(async ({ key, payload }) => {
+      const run = async ({ key, payload }: (typeof chunk)[number]): Promise<Outcome<unknown>> => {
         checkWork(work, options);
         return runJob(protocol, operation, key, payload, (grant) => work(grant, payload), shared);
-      });
-      outcomes.push(...(await track(protocol, Promise.allSettled(runs))));
+      };
+      outcomes.push(...(await track(protocol, () => Promise.allSettled(chunk.map(run)))));
     }
     for (const outcome of outcomes) if (outcome.status === "rejected") consume(outcome.reason);
     return outcomes;
   }
 
   /**
-   * Waits briefly for running work and requests, and for unused claims to be released. Call it
-   * before the process exits.
+   * Waits briefly for other running work and requests, and for unused claims to be released. Call
+   * it before the process exits.
    */
   close(): Promise<void> {
     return drain(this.protocol);

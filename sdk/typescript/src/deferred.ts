@@ -10,6 +10,12 @@ const COLLECTION_ITERATOR =
 const REMEDY = "finish it inside the work, and return plain data";
 
 type Members = Record<PropertyKey, unknown>;
+type State = "pending" | "rejected" | { value: unknown };
+
+interface Part {
+  kind: "data" | "instance" | "promise" | { lazy: string };
+  value: unknown;
+}
 
 /** Says why this function can only return deferred work, if that is so. */
 export function refusalOfWork(work: unknown): string | undefined {
@@ -17,30 +23,67 @@ export function refusalOfWork(work: unknown): string | undefined {
   return "the work is a generator function, so calling it runs nothing; use an async function";
 }
 
-/** Says which deferred work is in this result, or in its collections and plain objects. */
+/** Says which deferred work is in this result. */
 export async function refusalOfResult(result: unknown): Promise<string | undefined> {
   // Deeper in a result, functions are methods or settings.
-  const items: unknown[] = Array.isArray(result) && result.length ? result : [result];
-  if (items.every((item) => typeof item === "function")) return refusal("a function");
+  const items: unknown[] = Array.isArray(result) ? Object.values(result) : [result];
+  const isFunction = (item: unknown): boolean => typeof item === "function";
+  if (items.length && items.every(isFunction)) return refusal("a function");
 
-  const promises: Members[] = [];
-  const reached = new Set([result]);
+  // An instance or a promise's value counts only if it has nothing but work. With data, its fields
+  // are its own business, such as the promise of a lazy relation.
+  const whole = [result];
+  const roots = new Set<unknown>([whole]);
+  for (const root of roots) {
+    if (root !== whole && hasData(root)) continue;
+    const promises: Members[] = [];
+    for (const { kind, value } of partsOf(root, root !== whole)) {
+      if (kind === "promise") promises.push(value as Members);
+      else if (kind === "instance") roots.add(value);
+      else if (kind !== "data") return refusal(kind.lazy);
+    }
+
+    const states = await Promise.all(promises.map(stateOf));
+    if (states.includes("pending")) return refusal("a pending promise");
+    if (states.includes("rejected") && !hasData(result)) return refusal("a rejected promise");
+    for (const state of states) if (typeof state === "object") roots.add(state.value);
+  }
+  return undefined;
+}
+
+function hasData(root: unknown): boolean {
+  for (const { kind } of partsOf(root, true)) if (kind === "data") return true;
+  return false;
+}
+
+/** Yields what is in the collections and plain objects of a value, and perhaps in its instances. */
+function* partsOf(root: unknown, opensInstances: boolean): Generator<Part> {
+  const reached = new Set([root]);
   for (const value of reached) {
-    if (typeof value !== "object" || value === null) continue;
+    if (value === null || value === undefined || typeof value === "function") continue;
     try {
-      if (has(value, "then")) promises.push(value as Members);
-      // Such a value chooses its own stored form, for which it may drain an iterator.
-      if (has(value, "toJSON")) continue;
-      const kind = lazyKindOf(value as Members);
-      if (kind) return refusal(kind);
-      for (const member of membersOf(value)) reached.add(member);
+      const kind = kindOf(value);
+      if (kind && !(kind === "instance" && opensInstances)) yield { kind, value };
+      else for (const member of membersOf(value)) reached.add(member);
     } catch {
       // A proxy may refuse unknown names. Its JSON form decides whether it can be stored.
+      yield { kind: "data", value };
     }
   }
+}
 
-  const finished = await Promise.all(promises.map(isFulfilled));
-  return finished.includes(false) ? refusal("a promise that is not fulfilled") : undefined;
+/** Returns nothing for a collection or a plain object. */
+function kindOf(value: NonNullable<unknown>): Part["kind"] | undefined {
+  if (typeof value !== "object" || ArrayBuffer.isView(value)) return "data";
+  if (has(value, "then")) return "promise";
+  // Such a value chooses its own stored form, for which it may drain an iterator.
+  if (has(value, "toJSON")) return "data";
+  const lazy = lazyKindOf(value as Members);
+  if (lazy) return { lazy };
+
+  if (Array.isArray(value) || isSetOrMap(value)) return undefined;
+  const prototype = Object.getPrototypeOf(value) as object | null;
+  return prototype && Object.getPrototypeOf(prototype) ? "instance" : undefined;
 }
 
 function refusal(kind: string): string {
@@ -55,10 +98,13 @@ function lazyKindOf(value: Members): string | undefined {
   const isAsync = has(value, Symbol.asyncIterator);
   if (has(value, "next") && (isAsync || has(value, Symbol.iterator))) {
     // A page of results may have both methods too, but it also has data.
-    const hasData = Object.values(value).some((member) => typeof member !== "function");
-    const isData = hasData || COLLECTION_ITERATOR.test(tagOf(value));
+    const isData = hasFields(value) || COLLECTION_ITERATOR.test(tagOf(value));
     return isData ? undefined : "a generator or an iterator";
   }
+
+  // A collection's class may have the same method, beside items that are private.
+  const iterate: unknown = Object.getOwnPropertyDescriptor(value, Symbol.iterator)?.value;
+  if (tagOf(iterate) === "GeneratorFunction" && !hasFields(value)) return "a lazy iterable";
 
   // A stream of bytes is the body of a response, whose request has been made.
   if (!isAsync || tagOf(value) === "ReadableStream") return undefined;
@@ -66,30 +112,44 @@ function lazyKindOf(value: Members): string | undefined {
   return Object.keys(value).length ? undefined : "an asynchronous iterable";
 }
 
-/** The fields of an instance are its own business, such as the promise of a lazy relation. */
+function hasFields(value: Members): boolean {
+  return Object.values(value).some((member) => typeof member !== "function");
+}
+
+function isSetOrMap(value: object): value is Set<unknown> {
+  return ["Set", "Map"].includes(tagOf(value));
+}
+
 function membersOf(value: object): Iterable<unknown> {
   if (Array.isArray(value)) return value as unknown[];
-  if (["Set", "Map"].includes(tagOf(value))) return (value as Set<unknown>).values();
+  if (isSetOrMap(value)) return value.values();
 
-  const prototype = Object.getPrototypeOf(value) as object | null;
-  if (prototype && Object.getPrototypeOf(prototype)) return [];
-  const fields = Object.values(Object.getOwnPropertyDescriptors(value));
-  return fields.filter((field) => field.enumerable).map((field): unknown => field.value);
+  // A getter could start work, so its name stands for its data.
+  const fields = Object.entries(Object.getOwnPropertyDescriptors(value));
+  return fields
+    .filter(([, field]) => field.enumerable)
+    .map(([name, field]): unknown => ("value" in field ? field.value : name));
 }
 
 /** Avoids the value's own `then`, which would start a lazy query. */
-async function isFulfilled(promise: Members): Promise<boolean> {
-  let hasValue = false;
+async function stateOf(promise: Members): Promise<State> {
+  let state: State = "pending";
   try {
     // Bluebird's promises are not native, but tell their state.
-    if (has(promise, "isFulfilled")) return (promise.isFulfilled as () => unknown)() === true;
-    void Promise.prototype.then.call(promise, () => (hasValue = true), () => undefined);
+    if (has(promise, "isFulfilled")) {
+      const ask = (method: string): unknown =>
+        has(promise, method) ? (promise[method] as () => unknown)() : undefined;
+      if (ask("isFulfilled") === true) return { value: ask("value") };
+      return ask("isRejected") === true ? "rejected" : "pending";
+    }
+    const onValue = (value: unknown): State => (state = { value });
+    void Promise.prototype.then.call(promise, onValue, () => (state = "rejected"));
   } catch {
-    return false;
+    return "pending";
   }
   // The callback of a settled promise is already queued, so it runs first.
   await Promise.resolve();
-  return hasValue;
+  return state;
 }
 
 function has(value: object, method: PropertyKey): boolean {

@@ -6,6 +6,7 @@ import type { NextFunction, Request, RequestHandler, Response } from "express";
 
 import { BODY_MAX, type HeaderLines, holdResponse, setHeaders } from "./buffering.js";
 import type { Client } from "./client.js";
+import type { Claim, Decision, Rendered, Verdict } from "./decision.js";
 import {
   isConsumed,
   NothingSent,
@@ -14,6 +15,7 @@ import {
   UnavailableError,
   UNSENT_RESPONSE,
 } from "./errors.js";
+import { claimAfterUpgrade, formerlySent, KeylessTargets } from "./former.js";
 import type { Grant, Lease } from "./lease.js";
 import { type Protocol, track, withLease } from "./protocol.js";
 import { asReceived, hasClientLeft, headersOf, keepingReadable, peekRequest } from "./request.js";
@@ -46,28 +48,6 @@ export interface IdempotencyOptions {
   routes?: readonly string[];
 }
 
-interface Rendered {
-  status: number;
-  headers: HeaderLines;
-  body_base64: string;
-}
-
-type Decision =
-  | { state: "pass"; headers: HeaderLines; journal?: string }
-  | { state: "respond"; response: Rendered };
-
-type Claim = (
-  headers: HeaderLines,
-  work: (lease: Lease) => Promise<void>,
-) => Promise<{ result: void } | { other: Decision }>;
-
-const ANSWERS_FOR_A_RECORD = [
-  "key-in-progress",
-  "outcome-indeterminate",
-  "response-not-replayable",
-  "shard-unavailable",
-];
-
 /** A request that may need a claim. */
 interface Exchange {
   req: Request;
@@ -76,6 +56,7 @@ interface Exchange {
   /** The headers before the middleware has removed any. */
   received: HeaderLines;
   timeouts: TimeoutWatch;
+  keyless: KeylessTargets;
 }
 
 /**
@@ -92,6 +73,7 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
   const routes = journal && new Routes(options.routes);
 
   const protocol: Protocol = { ...client.protocol, prefix: "/http" };
+  const keyless = new KeylessTargets();
   return (req, res, next) => {
     const mayNeedClaim = ["POST", "PATCH"].includes(req.method);
     const received = mayNeedClaim ? headersOf(req) : [];
@@ -102,8 +84,8 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
     if (mayNeedClaim) {
       const declared = routes?.has(req.method, req.originalUrl) ? journal : undefined;
       const timeouts = new TimeoutWatch(req, res);
-      const exchange = { req, res, next: keepingReadable(req, next), received, timeouts };
-      track(protocol, protect(protocol, { caller, journal: declared }, exchange)).catch(next);
+      const exchange = { req, res, next: keepingReadable(req, next), received, timeouts, keyless };
+      track(protocol, () => protect(protocol, { caller, journal: declared }, exchange)).catch(next);
       return;
     }
     if (["PUT", "DELETE"].includes(req.method) && "idempotency-key" in req.headers) {
@@ -155,54 +137,42 @@ async function protect(
     method: req.method,
     target: asReceived(req.originalUrl),
   };
-  const { headers, body } = await peekRequest(req, received);
+  const formerly = formerlySent(req, exchange.keyless);
+  const message = await peekRequest(req, received);
   const journal_database = journal && (await declare(journal));
   if (isOvertaken(exchange)) return giveUp(exchange);
 
   const tag = createHash("sha256")
-    .update(req.get("idempotency-key") ?? body)
+    .update(req.get("idempotency-key") ?? message.body)
     .digest("base64");
   const query = {
     ignore_case: String(!req.app.enabled("case sensitive routing")),
     ignore_trailing_slash: String(!req.app.enabled("strict routing")),
   };
-  const claim: Claim = (headers, work) => {
+  const claim: Claim = async ({ headers, body }, work) => {
     const content = JSON.stringify({ headers, body_base64: encode(body), journal_database });
-    const request = { name, content, tag, query };
-    return withLease<void, Decision>(protocol, request, work).catch((error: unknown) => {
+    try {
+      const done = await withLease(protocol, { name, content, tag, query }, work);
+      return "result" in done ? done.result : (done.other as Decision);
+    } catch (error) {
       if (!(error instanceof UnavailableError)) throw error;
-      return { other: failure(error, 503, "shard-unavailable", "no") };
-    });
+      return failure(error, 503, "shard-unavailable", "no");
+    }
+  };
+  const run = async (lease: Lease): Promise<Verdict> => {
+    await execute(lease, journal !== undefined, exchange);
+    return "executed";
   };
 
-  const done = await claim(headers, (lease) => execute(lease, journal !== undefined, exchange));
-  if ("result" in done) return timeouts.ignoreSecondResponse();
-
-  const mayBeFormer = problemOf(done.other) === "key-reused" && !req.rawHeaders?.length;
-  const decision = (mayBeFormer && (await formerResponse(claim, headers))) || done.other;
+  const decision = await (formerly
+    ? claimAfterUpgrade(claim, run, message, formerly, exchange)
+    : claim(message, run));
+  if (decision === "executed") return timeouts.ignoreSecondResponse();
   if (isOvertaken(exchange)) return giveUp(exchange);
   if (decision.state === "respond") return respond(res, decision.response);
   setHeaders(res, decision.headers);
   timeouts.markFailuresAsUnknown();
   proceed(req, res, next, decision.journal);
-}
-
-/**
- * For a request without raw headers, 0.10.0 sent none, so the fingerprints of the keys that it
- * found in bodies have no media type. Returns the response for such a record, and runs no handler.
- */
-async function formerResponse(claim: Claim, headers: HeaderLines): Promise<Decision | undefined> {
-  const untyped = headers.filter(([name]) => name.toLowerCase() !== "content-type");
-  const done = await claim(untyped, (lease) => lease.release());
-  if ("result" in done || done.other.state === "pass") return undefined;
-
-  const problem = problemOf(done.other);
-  return problem === undefined || ANSWERS_FOR_A_RECORD.includes(problem) ? done.other : undefined;
-}
-
-function problemOf(decision: Decision): string | undefined {
-  const headers = decision.state === "respond" ? decision.response.headers : [];
-  return new Map(headers).get("idempotency-problem")?.split(";")[0];
 }
 
 /** A timeout layer has taken the request over, so `next` would no longer reach its handler. */

@@ -4,6 +4,7 @@ import { fromProblem, IndeterminateError, type Problem, UnavailableError } from 
 import { type Calls, type Claimed, Lease, now, proofOf, type Timed } from "./lease.js";
 import type { Pacer } from "./pacer.js";
 import { type Recovery, until } from "./recovery.js";
+import type { Running } from "./running.js";
 import { byteLength, type Send, sleep } from "./transport.js";
 
 const REQUEST_BYTES_MAX = 2 << 20;
@@ -15,7 +16,7 @@ export interface Protocol {
   requestTimeoutMs: number;
   recovery: Recovery;
   /** The jobs and requests for which `close` waits. A client of 0.10.0 has none. */
-  running?: Set<Promise<unknown>>;
+  running?: Running;
   /** Set for a batch. */
   pacer?: Pacer;
 }
@@ -145,9 +146,8 @@ async function attempt(
 }
 
 /** A server's own shutdown does not wait for a request whose client has left, so `close` must. */
-export function track<T>({ running }: Protocol, execution: Promise<T>): Promise<T> {
-  running?.add(execution);
-  return execution.finally(() => running?.delete(execution));
+export function track<T>({ running }: Protocol, start: () => Promise<T>): Promise<T> {
+  return running ? running.track(start) : start();
 }
 
 /** Gives running work a last chance to store its outcome, and unused claims to be released. */
@@ -155,9 +155,9 @@ export async function drain({ recovery, running, requestTimeoutMs }: Protocol): 
   const deadline = performance.now() + 2 * requestTimeoutMs;
   const release = (): Promise<void> => recovery.wait(undefined, deadline).catch(() => undefined);
   do {
-    const ended = Promise.allSettled([...(running ?? [])]);
+    const ended = Promise.allSettled(running?.others() ?? []);
     // Work that outlasts the deadline must not cost the unused claims their chance.
     await Promise.all([release(), until(deadline, ended)]);
-  } while (running?.size && performance.now() < deadline);
+  } while (running?.others().length && performance.now() < deadline);
   await release();
 }

@@ -13,7 +13,17 @@ import { RETRYABLE } from "./errors.js";
 const OUTCOME = "idempotency-outcome";
 const HEADER_METHODS = ["setHeader", "appendHeader", "removeHeader", "writeHead"] as const;
 
+/** These free a key by default. */
+const RELEASING = [307, 308, 401, 407, 421, 425, 429];
+
 type Method = (...args: unknown[]) => unknown;
+
+/** Whether a response may be a timeout layer's, or would free the key of a running handler. */
+function isDoubtful(status: number, outcome: unknown): boolean {
+  // A success can only be the handler's, and so can `NothingSent`.
+  if (status < 300 || outcome === RETRYABLE) return false;
+  return status >= 500 || status === 408 || RELEASING.includes(status) || outcome === "retryable";
+}
 
 export class TimeoutWatch {
   /** A listener has been told of a timeout, so it has answered the request or is about to. */
@@ -34,9 +44,8 @@ export class TimeoutWatch {
     const res = this.#res;
     const writeHead = res.writeHead.bind(res) as Method;
     res.writeHead = (...args: unknown[]): Response => {
-      // A success can only be the handler's, and so can `NothingSent`.
-      const isDoubtful = Number(args[0]) >= 300 && res.getHeader(OUTCOME) !== RETRYABLE;
-      if (this.hasFired && isDoubtful) res.setHeader(OUTCOME, "unknown");
+      const isUnknown = this.hasFired && isDoubtful(Number(args[0]), res.getHeader(OUTCOME));
+      if (isUnknown) res.setHeader(OUTCOME, "unknown");
       return writeHead(...args) as Response;
     };
   }

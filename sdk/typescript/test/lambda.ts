@@ -20,13 +20,14 @@ const require = createRequire(import.meta.url);
 /** `adapter` names a package, and `version` the format of the events. */
 export function lambda(adapter: string, app: Express, version = "2.0"): Invoke {
   const handler = require(adapter)(adapter.startsWith("@codegenie") ? { app } : app);
-  return (path, headers, body) => {
+  return (target, headers, body) => {
+    const [path, rawQueryString = ""] = target.split("?");
     const content = { headers, body: Buffer.from(body).toString("base64"), isBase64Encoded: true };
     const identity = { sourceIp: "127.0.0.1" };
     const http = { method: "POST", ...identity };
     const event =
       version === "2.0"
-        ? { version, rawPath: path, rawQueryString: "", requestContext: { http } }
+        ? { version, rawPath: path, rawQueryString, requestContext: { http } }
         : { httpMethod: "POST", path, requestContext: { identity } };
     return handler({ ...event, ...content }, {});
   };

@@ -10,7 +10,7 @@ import express, { type ErrorRequestHandler, type Express, type RequestHandler } 
 import { Client, NothingSent } from "oncegate";
 import { idempotency, releaseUnsent } from "oncegate/express";
 
-import { lambda } from "./lambda.js";
+import { type Invoke, lambda } from "./lambda.js";
 import { gate, listen } from "./support.js";
 
 const timeout = createRequire(import.meta.url)("connect-timeout");
@@ -139,6 +139,19 @@ test("a layer that does not respond leaves the outcome to the handler", async (c
   assert.equal(runs, 2);
 });
 
+for (const [status, expected] of [[303, 303], [402, 402], [429, 409], [503, 409]]) {
+  test(`the retry of a ${status} after a timeout gets ${expected}`, async (context) => {
+    let runs = 0;
+    const app = newApp().use(guard(), (_, res) => {
+      runs++;
+      res.setTimeout(1, () => res.headersSent || res.sendStatus(status));
+    });
+    const send = await serve(context, app);
+    await send();
+    assert.deepEqual([(await send()).status, runs], [expected, 1]);
+  });
+}
+
 test("a response past the middleware leaves the outcome unknown", async (context) => {
   const client = clientWith();
   const app = newApp().use((_, res, next) => {
@@ -183,6 +196,25 @@ test("close waits for work, but not beyond its limit", async () => {
   assert.ok(performance.now() - before > 790);
   mayEnd.open();
   await job;
+});
+
+test("close inside work or a handler waits only for other work", async (context) => {
+  // A wait for the limit would outlast the test.
+  const client = new Client(endpoint, { apiKey: "dev", requestTimeoutMs: 600_000 });
+  const close = (): Promise<void> => client.close();
+  const run = (work: () => unknown): Promise<unknown> => client.run("jobs", randomUUID(), 1, work);
+  await Promise.all([run(close), run(() => run(close))]);
+  await client.runBatch("jobs", [1, 2].map((payload) => ({ key: randomUUID(), payload })), close);
+
+  const key = randomUUID();
+  const closing = gate();
+  const other = client.run("jobs", key, 1, () => closing.opened);
+  const app = newApp().use(guard(client), express.json(), async (_, res) => {
+    closing.open();
+    await close();
+    res.json(await Promise.race([other, new Promise((end) => setImmediate(end, "running"))]));
+  });
+  assert.equal(await (await (await serve(context, app))()).json(), null);
 });
 
 for (const adapter of ["serverless-http", "@codegenie/serverless-express"]) {
@@ -232,22 +264,93 @@ for (const adapter of ["serverless-http", "@codegenie/serverless-express"]) {
   });
 }
 
-test("a natural key that 0.10.0 has stored behind serverless-http is replayed", async () => {
-  let runs = 0;
-  const dropHeaders: RequestHandler = (req, _, next) => {
-    delete req.headers["content-type"];
-    req.body = Buffer.from(JSON.stringify(req.body));
-    next();
-  };
-  const id = randomUUID();
-  const send = async (layers: RequestHandler[], cents: number): Promise<unknown> => {
-    const app = newApp().use(express.json(), ...layers, guard(), (_, res) => res.json(++runs));
-    const body = JSON.stringify({ id, cents });
-    const reply = await lambda("serverless-http", app)("/natural", { ...JSON_TYPE }, body);
+/** A function behind serverless-http, whose claims can be those of 0.10.0. */
+class Shop {
+  runs = 0;
+  claims = 0;
+  isFormer = true;
+  status = 200;
+  readonly #invoke: Invoke;
+
+  constructor(isParsed = true) {
+    const client = new Client(endpoint, {
+      apiKey: "dev",
+      fetch: (url, request) => {
+        if (!new URL(String(url)).pathname.endsWith("/http")) return fetch(url, request);
+        this.claims++;
+        const former = { headers: [], ...(isParsed ? {} : { body_base64: "" }) };
+        const claim = { ...JSON.parse(String(request?.body)), ...(this.isFormer ? former : {}) };
+        return fetch(url, { ...request, body: JSON.stringify(claim) });
+      },
+    });
+    const layers = isParsed ? [express.json(), guard(client)] : [guard(client)];
+    const app = newApp().use(...layers, (_, res) => res.status(this.status).json(++this.runs));
+    this.#invoke = lambda("serverless-http", app);
+  }
+
+  async send(path: string, body: object, headers: object = {}): Promise<unknown> {
+    const all = { ...JSON_TYPE, "x-account": "a", ...headers };
+    const reply = await this.#invoke(path, all, JSON.stringify(body));
     return reply.statusCode === 200 ? reply.body : reply.statusCode;
-  };
-  assert.equal(await send([dropHeaders], 1), "1");
-  assert.deepEqual([await send([], 1), await send([], 2)], ["1", 422]);
+  }
+}
+
+for (const path of ["/natural", "/by-account", "/compares-account"]) {
+  test(`a key that 0.10.0 has stored for ${path} keeps its record`, async () => {
+    const shop = new Shop();
+    const [paid, lost] = [{ id: randomUUID() }, { id: randomUUID() }];
+    await shop.send(path, paid);
+    shop.status = 502;
+    await shop.send(path, lost);
+
+    Object.assign(shop, { isFormer: false, status: 200 });
+    for (const headers of [{}, { "idempotency-key": paid.id }, { "idempotency-key": "other" }]) {
+      assert.equal(await shop.send(path, paid, headers), "1");
+    }
+    assert.deepEqual([await shop.send(path, lost), shop.runs], [409, 2]);
+    if (path !== "/by-account") assert.equal(await shop.send(path, { ...paid, more: 1 }), 422);
+  });
+}
+
+test("a key that 0.10.0 has found in the URL keeps its record, and is taken over", async () => {
+  const shop = new Shop(false);
+  const [paid, lost] = [`/by-query?id=${randomUUID()}`, `/by-query?id=${randomUUID()}`];
+  await shop.send(paid, {});
+  shop.status = 502;
+  await shop.send(lost, {});
+  Object.assign(shop, { isFormer: false, status: 200 });
+  assert.deepEqual([await shop.send(paid, {}), await shop.send(lost, {})], ["1", "3"]);
+  shop.isFormer = true;
+  assert.equal(await shop.send(lost, {}), "3");
+});
+
+test("new keys behind serverless-http are scoped by their headers", async () => {
+  const shop = Object.assign(new Shop(), { isFormer: false });
+  const order = { id: randomUUID() };
+  const replies = [];
+  for (const account of ["a", "", "b", "a", "", "b"]) {
+    replies.push(await shop.send("/by-account", order, { "x-account": account }));
+  }
+  assert.deepEqual(replies, ["1", "2", "3", "1", "2", "3"]);
+});
+
+test("a request is not held up by its own record", async () => {
+  const client = clientWith();
+  const invoke = lambda("serverless-http", newApp().use(guard(client), (_, res) => res.json(1)));
+  assert.equal((await invoke(`/by-query?id=${randomUUID()}`, {}, "")).statusCode, 200);
+});
+
+test("requests that 0.10.0 has never protected make one claim", async () => {
+  const shop = Object.assign(new Shop(), { isFormer: false });
+  await shop.send("/pay", {});
+  await shop.send("/pay", {}, { "idempotency-key": randomUUID() });
+  await shop.send("/webhook", {}, { "x-delivery-id": randomUUID() });
+  assert.deepEqual([shop.runs, shop.claims], [3, 3]);
+
+  // Only the first one must ask whether the key is in its URL.
+  const unparsed = Object.assign(new Shop(false), { isFormer: false });
+  for (let i = 0; i < 3; i++) await unparsed.send("/natural", { id: randomUUID() });
+  assert.deepEqual([unparsed.runs, unparsed.claims], [3, 4]);
 });
 
 test("a raw body is used only where the parsed one cannot be", async (context) => {

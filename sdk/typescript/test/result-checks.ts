@@ -35,6 +35,17 @@ const adapter: Adapter<null> = {
 };
 const journal = new Journal(adapter);
 
+class Batch {
+  constructor(readonly items: unknown) {}
+}
+
+class Collection {
+  #items = [1];
+  *[Symbol.iterator](): Generator<number> {
+    yield* this.#items;
+  }
+}
+
 const DEFERRED: Record<string, () => unknown> = {
   "an Observable": () => defer(pay),
   "a generator": () => payAll(),
@@ -45,6 +56,12 @@ const DEFERRED: Record<string, () => unknown> = {
   "a list of functions": () => [pay, pay],
   "a list of promises": () => [Promise.resolve(1), pending()],
   "a rejected promise in a list": () => [Promise.reject(new Error("declined"))],
+  "promises of Observables": () => [1, 2].map(async () => defer(pay)),
+  "promises of generators": () => [1, 2].map(async () => [payAll()]),
+  "an instance with only a generator": () => new Batch(payAll()),
+  "an instance with only an Observable": () => [new Batch(new Batch(defer(pay)))],
+  "an instance with only pending promises": () => new Batch([pending()]),
+  "a lazy iterable": () => ({ [Symbol.iterator]: payAll }),
   "a lazy query in a list": () => [{ then: pay }],
   "a set of Observables": () => new Set([defer(pay)]),
   "a map of promises": () => new Map([["a", pending()]]),
@@ -84,6 +101,19 @@ const FINISHED: Record<string, [() => unknown, unknown]> = {
   "a collection's iterator": [() => new Map([[1, 2]]).values(), {}],
   "fulfilled promises": [() => [Promise.resolve(1), pay()], [{}, {}]],
   "an awaited Observable": [() => firstValueFrom(defer(async () => 7)), 7],
+  "a sparse list": [() => new Array(2), [null, null]],
+  "a rejected promise beside data": [
+    () => ({ id: 1, mails: [Promise.reject(new Error("bounced"))] }),
+    { id: 1, mails: [{}] },
+  ],
+  "promises of data": [() => [Promise.resolve({ id: 1, settled: pending() })], [{}]],
+  "an instance with fulfilled promises": [() => new Batch([pay()]), { items: [{}] }],
+  "an instance with an entity": [
+    () => new Batch([new Subscriber(), pending()]),
+    { items: [{ id: 1, relation: {} }, {}] },
+  ],
+  "a collection with private items": [() => new Collection(), {}],
+  "an iterable with data": [() => ({ id: 1, [Symbol.iterator]: payAll }), { id: 1 }],
   "an empty list": [() => [], []],
   "an object with methods": [() => ({ id: 1, hooks: [pay], next: pay }), { id: 1, hooks: [null] }],
   "a page": [() => ({ data: [1], next: pay, [Symbol.asyncIterator]: payAllLater }), { data: [1] }],
