@@ -8,10 +8,10 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::batcher::{Batcher, ITEMS_MAX};
+use crate::in_flight::InFlight;
 use crate::key::spellings;
 use crate::lease::Lease;
 use crate::outcome::{replayed, store_error, store_result};
@@ -68,7 +68,7 @@ impl Client {
             timeout: Duration::from_secs(30),
             request_timeout: Duration::from_secs(4),
             recovery: Arc::default(),
-            in_flight: watch::Sender::new(()),
+            in_flight: InFlight::new(),
         };
         Self { protocol, terms: json!({}), sub_account: None }
     }
@@ -143,9 +143,22 @@ impl Client {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, BoxError>>,
     {
-        let _in_flight = self.protocol.in_flight.subscribe();
         let key = key.to_string();
         let payload = serde_json::to_value(payload).map_err(Error::invalid)?;
+        self.protocol.in_flight.track(self.claim_and_run(operation, key, payload, work)).await
+    }
+
+    async fn claim_and_run<T, F>(
+        &self,
+        operation: &str,
+        key: String,
+        payload: Value,
+        work: impl FnOnce(Grant) -> F,
+    ) -> Result<Outcome<T>, Error>
+    where
+        T: Serialize + DeserializeOwned,
+        F: Future<Output = Result<T, BoxError>>,
+    {
         let lease = match self.claim(operation, key, payload).await? {
             Claimed::Granted(lease, _) => lease,
             Claimed::Answered(body) => return replayed(&body),
@@ -245,12 +258,12 @@ impl Client {
     }
 
     /// Waits up to two request timeouts for runs and protected requests to end, and for unused
-    /// claims to be released. Call it before the runtime shuts down, and not from their work.
+    /// claims to be released. Call it before the runtime shuts down.
     pub async fn close(&self) {
         let limit = self.protocol.request_timeout.saturating_mul(2);
         let started = Instant::now();
         // A server's graceful shutdown does not wait for a request whose client has left.
-        if timeout(limit, self.protocol.in_flight.closed()).await.is_err() {
+        if timeout(limit, self.protocol.in_flight.others_ended()).await.is_err() {
             tracing::warn!("some runs or requests have not ended; keys may become indeterminate");
         }
 

@@ -128,8 +128,8 @@ fn detached<E: Send + 'static>(
 ) -> ResponseFuture<E> {
     let next: Next<E> =
         Box::new(move |request| next(request).map(|it| it.or_else(unsent::recover)).boxed());
-    let in_flight = layer.protocol.in_flight.subscribe();
-    let execution = layer.protect(request, next).inspect(|_| drop(in_flight)).boxed();
+    let in_flight = layer.protocol.in_flight.clone();
+    let execution = in_flight.track(layer.protect(request, next)).boxed();
     Box::pin(async move {
         let result = tokio::spawn(execution.in_current_span()).await;
         result.unwrap_or_else(|_| Ok(message::problem(StatusCode::INTERNAL_SERVER_ERROR)))

@@ -5,6 +5,7 @@
 mod batcher;
 mod client;
 mod error;
+mod in_flight;
 mod key;
 mod layer;
 mod lease;

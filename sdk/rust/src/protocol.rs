@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::batcher::{self, Batcher};
+use crate::in_flight::InFlight;
 use crate::lease::{Lease, Time};
 use crate::pacer::Pacer;
 use crate::recovery::{Recovery, Unused};
@@ -31,8 +31,7 @@ pub(crate) struct Protocol {
     pub(crate) timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) recovery: Arc<Recovery>,
-    /// Has a receiver for each run or protected request that has yet to report its outcome.
-    pub(crate) in_flight: watch::Sender<()>,
+    pub(crate) in_flight: InFlight,
 }
 
 /// What identifies a claim.

@@ -121,6 +121,17 @@ async fn close_gives_up_on_work_that_does_not_end() {
     }
 }
 
+#[tokio::test]
+async fn close_inside_the_work_does_not_wait_for_that_work() {
+    let client = Client::in_memory().request_timeout(Duration::from_secs(3600));
+    let work = async |_| {
+        client.close().await;
+        Ok(7)
+    };
+    let run = tokio::time::timeout(Duration::from_secs(60), client.run("jobs", "k", 1, work));
+    assert_eq!(run.await.unwrap().unwrap(), 7);
+}
+
 /// The README releases a key only before the call, so a refusal after a payment keeps it.
 #[tokio::test]
 async fn readme_rule_keeps_the_key_of_a_provider_that_pays_and_dies() {
