@@ -304,6 +304,26 @@ def test_every_attempt_has_the_same_outcome(order, trial, status, expected, text
     assert order.effects() == (0, purchases, 0)
 
 
+# The trial, its variant, and the body of its 200 unless Spring swallows its exception.
+DISCONNECTS = [
+    ("disconnect", "plain", None),
+    ("disconnect", "status", None),
+    ("disconnect", "partial", None),
+    ("disconnect-later", "plain", None),
+    ("disconnect", "empty", ""),
+    ("disconnect", "ignored", ""),
+    ("disconnect", "mapped", ""),
+    ("disconnect", "written", "pending"),
+]
+
+
+@pytest.mark.parametrize(("trial", "variant", "body"), DISCONNECTS)
+def test_an_exception_that_spring_swallows_leaves_the_journal_open(order, trial, variant, body):
+    order.id += f"-{variant}"
+    expected = (500, "incomplete") if body is None else (200, "complete")
+    assert order.verdict(f"/trials/{trial}") == expected
+
+
 WRITING_CALLS = ["/trials/changing-call", "/trials/flushing-call", "/trials/template-call"]
 
 
@@ -357,16 +377,35 @@ def test_the_gateway_pays_once_through_a_decline_and_a_timeout(shop, server):
     assert_pays_once(shop, server.gateway)
 
 
-def test_the_middleware_pays_once_and_releases_a_denial_only_on_proof(shop, server):
+@pytest.fixture(scope="module")
+def guarded(shop, server):
+    """The base URL of a replica that has the middleware."""
     with shop.replica(ROUTES, f"--claims.url={server.api}") as replica:
-        base = f"{replica.url}/store"
-        assert_pays_once(shop, base)
-        for when, purchases in (("before", 0), ("inside", 1), ("after", 1)):
-            order = Order(shop)
-            first, retry = (order.send(base, f"/trials/denied-{when}") for _ in range(2))
-            assert (first.status_code, retry.status_code) == (403, 403)
-            is_stored = "idempotent-replayed" in retry.headers
-            assert (is_stored, order.effects()[1]) == (purchases > 0, purchases), when
+        yield f"{replica.url}/store"
+
+
+def test_the_middleware_pays_once_and_releases_a_denial_only_on_proof(shop, guarded):
+    assert_pays_once(shop, guarded)
+    for when, purchases in (("before", 0), ("inside", 1), ("after", 1)):
+        order = Order(shop)
+        first, retry = (order.send(guarded, f"/trials/denied-{when}") for _ in range(2))
+        assert (first.status_code, retry.status_code) == (403, 403)
+        is_stored = "idempotent-replayed" in retry.headers
+        assert (is_stored, order.effects()[1]) == (purchases > 0, purchases), when
+
+
+@pytest.mark.parametrize(("trial", "variant", "body"), DISCONNECTS)
+def test_the_middleware_stores_no_exception_that_spring_swallows(
+    order, guarded, trial, variant, body
+):
+    order.id += f"-{variant}"
+    first, retry = (order.send(guarded, f"/trials/{trial}") for _ in range(2))
+    if body is None:
+        assert (first.status_code, first.json()["code"]) == (502, "outcome-unknown")
+        assert retry.json()["code"] == "outcome-indeterminate"
+    else:
+        assert (first.status_code, retry.status_code, retry.text) == (200, 200, body)
+        assert "idempotent-replayed" in retry.headers
 
 
 def test_a_worker_declares_its_journal(server, databases, control, monkeypatch):

@@ -68,6 +68,10 @@ public abstract class HeldExchange implements AsyncListener {
     int before = suspensions;
     try {
       chain.doFilter(request, response);
+      // After the report, the response is on its way, and the client may really have left.
+      if (!isReported.get()) {
+        SwallowedException.rethrow(request, held);
+      }
     } catch (IOException | ServletException | RuntimeException | Error error) {
       // An IOException then usually means that the client has left during a large response.
       if (isReported.get() && !(error instanceof IOException)) {

@@ -25,6 +25,8 @@ final class HeldResponse extends HttpServletResponseWrapper {
   private int status = SC_OK;
   private boolean isCommitted;
   private boolean isClosed;
+  /** Whether a status or a part of the body has come since the last try to reset the buffer. */
+  private boolean isTouched;
   private PrintWriter writer;
   private Writer encoder;
   /** Set by sendError, whose page the container renders. */
@@ -50,6 +52,16 @@ final class HeldResponse extends HttpServletResponseWrapper {
     rest = OutputStream.nullOutputStream();
   }
 
+  /** Spring resets the buffer before it handles an exception, so only later writes answer that. */
+  boolean isUntouchedSinceReset() throws IOException {
+    drainEncoder();
+    return !isTouched;
+  }
+
+  boolean awaitsErrorPage() {
+    return isError;
+  }
+
   @Override
   public int getStatus() {
     return status;
@@ -58,6 +70,7 @@ final class HeldResponse extends HttpServletResponseWrapper {
   @Override
   public void setStatus(int value) {
     status = isCommitted() ? status : value;
+    isTouched |= !isCommitted();
   }
 
   @Override
@@ -125,13 +138,16 @@ final class HeldResponse extends HttpServletResponseWrapper {
 
   @Override
   public void resetBuffer() {
-    if (isCommitted()) {
-      throw new IllegalStateException("the response is committed");
-    }
     try {
-      drainEncoder();
+      if (rest == null) {
+        drainEncoder();
+      }
     } catch (IOException error) {
       throw new UncheckedIOException(error);
+    }
+    isTouched = false;
+    if (isCommitted()) {
+      throw new IllegalStateException("the response is committed");
     }
     buffer.reset();
   }
@@ -186,6 +202,7 @@ final class HeldResponse extends HttpServletResponseWrapper {
       resetBuffer();
     }
     status = code;
+    isTouched = true;
     isCommitted = true;
     isClosed = true;
   }
@@ -225,6 +242,7 @@ final class HeldResponse extends HttpServletResponseWrapper {
         return;
       }
       buffer.write(data, offset, length);
+      isTouched |= length > 0;
       if (buffer.size() > Headers.BODY_MAX) {
         forward();
       }
