@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Adds Bun, Deno and earlier versions of Express and serverless-http to the TypeScript application.
+# Adds Bun, Deno, Hono, Koa and an earlier Express and serverless-http to the TypeScript application.
 #
 # usage: scripts/hosts/typescript.sh BUILD_DIRECTORY     (scripts/hosts.sh calls this)
 set -euo pipefail
@@ -13,5 +13,5 @@ if ! cmp -s "$packages/package-lock.json" "$target/installed"; then
     (cd "$target" && npm ci --loglevel error --no-audit --no-fund)
     cp "$packages/package-lock.json" "$target/installed"
 fi
-ln -sft "$app/node_modules" "$target"/node_modules/{express4,serverless-http3}
+ln -sft "$app/node_modules" "$target"/node_modules/{@hono,express4,hono,koa,serverless-http3}
 ln -sft "$app" "$target"/node_modules/.bin/{bun,deno}

@@ -21,6 +21,7 @@ PLAIN_HOSTS = {
         "@codegenie/serverless-express",
         "express4",
     ],
+    "hono": ["node", SHOP, "hono"],
     "cluster": ["node", SHOP, "cluster"],
     "bun": [APP / "bun", "--no-install", SHOP, "plain"],
     "deno": [*DENO, SHOP, "plain"],
@@ -42,6 +43,10 @@ def test_a_timeout_layer_and_a_shutdown(start_host):
 
 def test_adapters_and_pending_claims(cluster):
     node("middleware-checks.js", cluster.endpoints[0])
+
+
+def test_frameworks_behind_express(cluster):
+    node("mounted-checks.js", cluster.endpoints[0])
 
 
 def test_deferred_work_and_failed_providers():
@@ -69,6 +74,15 @@ def test_host(start_host, name):
     assert host.another_body() == PAID_ONCE
     assert host.timeout() == PAID_ONCE
     assert host.shutdown() == PAID_ONCE
+
+
+@pytest.mark.on_demand
+def test_koa_drops_the_body_once_the_client_has_left(start_host):
+    host = start_host(["node", SHOP, "koa"], cwd=APP)
+    assert host.retry() == host.another_body() == PAID_ONCE
+    assert host.shutdown() == LEFT_UNKNOWN
+    # The payment may end before the server has noticed the disconnect.
+    assert host.timeout() in (PAID_ONCE, LEFT_UNKNOWN)
 
 
 @pytest.mark.on_demand

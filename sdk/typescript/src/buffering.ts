@@ -61,6 +61,16 @@ function deferClose(res: Response): () => void {
   };
 }
 
+/**
+ * Koa ends a response without its body once the socket has closed. Such a response has announced
+ * a length or, unlike an empty one of Express, has been given a reason phrase.
+ */
+function mayHaveDroppedBody(res: Response, status: number): boolean {
+  if (res.socket?.writable !== false || [204, 205, 304].includes(status)) return false;
+  const length = res.getHeader("content-length");
+  return length === undefined ? Boolean(res.statusMessage) : Number(length) > 0;
+}
+
 /** Intercepts everything that is written to `res`. Until `lost` aborts, it hides a disconnect. */
 export function holdResponse(res: Response, lost?: AbortSignal): HeldResponse {
   const revealClose = lost ? deferClose(res) : (): void => undefined;
@@ -91,6 +101,7 @@ export function holdResponse(res: Response, lost?: AbortSignal): HeldResponse {
       bytes += data.length;
     }
     ended = last;
+    if (ended && !bytes && mayHaveDroppedBody(res, status)) return resolve(null);
     if (!wasFull && (ended || bytes > BODY_MAX)) {
       resolve({ status, headers: lines(res.getHeaders()), body: Buffer.concat(chunks) });
     }

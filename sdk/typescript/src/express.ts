@@ -76,6 +76,9 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
   const keyless = new KeylessTargets();
   return (req, res, next) => {
     const mayNeedClaim = ["POST", "PATCH"].includes(req.method);
+    if (mayNeedClaim && (typeof req.get !== "function" || !req.app)) {
+      return next(new TypeError("idempotency() requires Express; mount it in an Express app"));
+    }
     const received = mayNeedClaim ? headersOf(req) : [];
     delete req.headers["idempotency-fence"];
     delete req.headers["idempotency-attempt"];

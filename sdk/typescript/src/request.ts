@@ -7,6 +7,8 @@ import type { Request } from "express";
 
 import { BODY_MAX, type HeaderLines, lines, type Message } from "./buffering.js";
 
+const DID_READ = "readableDidRead";
+
 /** Returns the headers as they were received. */
 export function headersOf(req: Request): HeaderLines {
   const raw = (req.rawHeaders ?? []) as (string | string[] | number | undefined)[];
@@ -49,7 +51,7 @@ export async function peekRequest(req: Request, headers: HeaderLines): Promise<M
   if (!req.headers["transfer-encoding"] && !length) {
     return { headers, body: rawBody(req) ?? Buffer.alloc(0) };
   }
-  if (req.readableDidRead || req.readableEnded) {
+  if (req.readableDidRead || req.readableEnded || Object.hasOwn(req, DID_READ)) {
     const decoded = headers.filter(([name]) => name.toLowerCase() !== "content-encoding");
     return { headers: decoded, body: parsedBody(req) };
   }
@@ -78,8 +80,19 @@ async function peekStream(req: Request): Promise<Buffer> {
     }
   }
   const body = Buffer.concat(chunks);
-  if (body.length) req.unshift(body);
+  if (body.length) putBack(req, body);
   return body;
+}
+
+/** Next.js and Hono refuse a stream that has been read, so it says no until its next reader. */
+function putBack(req: Request, body: Buffer): void {
+  Object.defineProperty(req, DID_READ, { configurable: true, value: false });
+  const emit = req.emit.bind(req);
+  req.emit = (event: string | symbol, ...args: unknown[]): boolean => {
+    if (event === "data") Reflect.deleteProperty(req, DID_READ);
+    return emit(event, ...args);
+  };
+  req.unshift(body);
 }
 
 function readableOrClosed(req: Request): Promise<void> {

@@ -4,8 +4,9 @@ import cluster from "node:cluster";
 import { createServer, type Server } from "node:http";
 import { createRequire } from "node:module";
 import process from "node:process";
+import { json } from "node:stream/consumers";
 
-import type { Express, RequestHandler } from "express";
+import type { Express, Request, RequestHandler } from "express";
 import { Client } from "oncegate";
 import { idempotency, releaseUnsent } from "oncegate/express";
 
@@ -64,6 +65,25 @@ async function nestServer(): Promise<Server> {
   return (await app.init()).getHttpServer();
 }
 
+function koa(): RequestHandler {
+  const app = new (require("koa"))();
+  app.silent = true;
+  app.use(async (context: { req: Request; status: number; body: unknown }) => {
+    if (context.req.method !== "POST") return;
+    context.body = await pay(await json(context.req));
+    context.status = 201;
+  });
+  return app.callback();
+}
+
+function hono(): RequestHandler {
+  const app = new (require("hono").Hono)();
+  app.post("*", async ({ req }: { req: { json(): Promise<unknown> } }) =>
+    Response.json(await pay(await req.json()), { status: 201 }),
+  );
+  return require("@hono/node-server").getRequestListener(app.fetch);
+}
+
 const socketTimeout: RequestHandler = (_, res, next) => {
   res.setTimeout(TIMEOUT_MS, () => res.headersSent || res.sendStatus(503));
   next();
@@ -73,6 +93,8 @@ async function serverOf(name: string): Promise<Server> {
   const timeout = (): RequestHandler => require("connect-timeout")(TIMEOUT_MS);
   if (name.includes("serverless")) return apiGateway(lambda(name, shop(middleware)));
   if (name === "nest") return nestServer();
+  if (name === "koa") return createServer(shop(middleware, koa()));
+  if (name === "hono") return createServer(shop(middleware, hono()));
   if (name === "timeout-before") return createServer(shop(timeout(), middleware));
   if (name === "timeout-after") return createServer(shop(middleware, timeout()));
   if (name === "socket-timeout") return createServer(shop(socketTimeout, middleware));
