@@ -42,6 +42,12 @@ ASGI_WORKER = ["--worker-class", "uvicorn.workers.UvicornWorker", "hosted_asgi:a
 GEVENT_WORKER = ["--worker-class", "gevent", DJANGO]
 # Django itself needs the patch before it is preloaded.
 PATCHED_GUNICORN = [sys.executable, "-m", "gevent.monkey", "--module", *GUNICORN[2:]]
+# By default, SIGTERM ends waitress without waiting for its threads.
+WAITRESS = """
+import signal, sys, waitress, hosted_django
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+waitress.serve(hosted_django.application, listen="127.0.0.1:{port}")
+"""
 HOSTS = {
     "uvicorn": (UVICORN, {}),
     "gunicorn preload": ([*GUNICORN, "--preload", "--workers", "2", DJANGO], FORKED),
@@ -49,6 +55,7 @@ HOSTS = {
     "gunicorn gevent": ([*GUNICORN, *GEVENT_WORKER], {}),
     "gunicorn gevent preload": ([*PATCHED_GUNICORN, "--preload", *GEVENT_WORKER], FORKED),
     "uwsgi": (UWSGI, FORKED),
+    "waitress": ([sys.executable, "-c", WAITRESS], WITH_EXTRAS),
 }
 
 
