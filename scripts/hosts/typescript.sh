@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Adds Bun, Deno, Hono, Koa and an earlier Express and serverless-http to the TypeScript application.
+# Adds Bun, Deno, Hono, Koa and an earlier Express and serverless-http to the application.
 #
 # usage: scripts/hosts/typescript.sh BUILD_DIRECTORY     (scripts/hosts.sh calls this)
 set -euo pipefail
