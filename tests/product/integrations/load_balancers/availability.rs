@@ -24,12 +24,13 @@ use crate::support::proxy::{Kind, Proxy};
 use crate::support::{run, until};
 
 /// How a request can frame a body, and the part of it that its client sends.
-const UPLOADS: [(&str, &str); 6] = [
+const UPLOADS: [(&str, &str); 7] = [
     ("POST /orders", "content-length: 100000\r\n\r\npart"),
     ("POST /payments", "idempotency-key: k\r\ncontent-length: 100000\r\n\r\npart"),
     ("PUT /orders", "idempotency-key: k\r\ntransfer-encoding: chunked\r\n\r\n4\r\npart\r\n"),
     ("GET /orders", "content-length: 100000\r\n\r\npart"),
     ("GET /orders", "transfer-encoding: chunked\r\n\r\n4\r\npart\r\n"),
+    ("GET /orders", "content-length: 0100000\r\n\r\npart"),
     ("GET PROBE", "content-length: 100000\r\n\r\npart"),
 ];
 
