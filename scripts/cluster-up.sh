@@ -66,6 +66,8 @@ bin=${ONCEGATE_BIN:-}
 if [[ -z $bin ]]; then
     cargo build --release --manifest-path "$here/Cargo.toml"
     bin=${CARGO_TARGET_DIR:-$here/target}/release/oncegate
+elif ! command -v "$bin" >/dev/null; then
+    echo "$bin is not a program; set ONCEGATE_BIN to oncegate's binary" >&2 && exit 1
 fi
 
 mkdir -p "$dir"
