@@ -6,8 +6,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -26,16 +24,6 @@ func readmePolicy() oncegate.Option {
 		return err
 	})
 	return policy
-}
-
-func TestReadmeShowsTheTestedPolicy(t *testing.T) {
-	readme, _ := os.ReadFile("README.md")
-	source, _ := os.ReadFile("readme_test.go")
-	shown := regexp.MustCompile("(?s)```go\n(policy := .*?)```").FindSubmatch(readme)[1]
-	words := func(code []byte) string { return strings.Join(strings.Fields(string(code)), " ") }
-	if !strings.Contains(words(source), words(shown)) {
-		t.Errorf("this policy is not tested:\n%s", shown)
-	}
 }
 
 // dyingProvider stops listening at its first payment, and then redirects or drops the connection.

@@ -1,12 +1,13 @@
 """How the Go and Java middleware meet their frameworks, and how a Java batch ends."""
 
+import re
 import uuid
 from contextlib import closing
 from signal import SIGTERM
 from urllib.parse import quote
 
 import pytest
-from harness import Driver, run_batch, wait_for
+from harness import HERE, Driver, run_batch, wait_for
 from test_middleware import exchange, serve
 
 FORM = {"content-type": "application/x-www-form-urlencoded"}
@@ -129,3 +130,16 @@ def test_java_batch_releases_waiting_items_at_shutdown(cluster, key):
         assert worker.process.wait() == 128 + SIGTERM
     with closing(Driver("java", cluster.endpoints)) as successor:
         assert run_batch(successor, items[1:])[0] == 4
+
+
+@pytest.mark.parametrize(
+    ("library", "test", "pattern"),
+    [
+        ("go", "readme_test.go", r"```go\n(policy := .*?)```"),
+        ("java", "src/test/java/oncegate/ReadmeTest.java", r"Operation<Receipt> payouts =.*?;"),
+    ],
+)
+def test_the_readme_shows_the_tested_rules_for_errors(library, test, pattern):
+    folder = HERE.parent / library
+    shown = re.findall(pattern, (folder / "README.md").read_text(), re.DOTALL)[0]
+    assert " ".join(shown.split()) in " ".join((folder / test).read_text().split())

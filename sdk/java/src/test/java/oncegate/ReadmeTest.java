@@ -1,7 +1,6 @@
 package oncegate;
 
 import static java.nio.charset.StandardCharsets.US_ASCII;
-import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -14,8 +13,6 @@ import java.net.Proxy;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.net.URI;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.util.List;
 import java.util.concurrent.FutureTask;
 import oncegate.OncegateException.Indeterminate;
@@ -38,12 +35,6 @@ class ReadmeTest {
     return payouts;
   }
 
-  private static String rulesIn(String file) throws IOException {
-    String text = Files.readString(Path.of(file));
-    int start = text.indexOf("Operation<Receipt> payouts =");
-    return text.substring(start, text.indexOf(';', start)).replaceAll("\\s+", " ");
-  }
-
   /** Takes one payment, stops listening, and sends its last words. */
   private static boolean payAndDie(ServerSocket provider, String lastWords) throws IOException {
     try (Socket connection = provider.accept()) {
@@ -63,11 +54,6 @@ class ReadmeTest {
     call.setDoOutput(true);
     call.getOutputStream().write(BODY);
     return new Receipt(call.getResponseCode());
-  }
-
-  @Test
-  void readmeShowsTheTestedRules() throws IOException {
-    assertEquals(rulesIn("src/test/java/oncegate/ReadmeTest.java"), rulesIn("README.md"));
   }
 
   @Test
