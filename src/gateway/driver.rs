@@ -105,6 +105,7 @@ struct Driver {
     steps: Option<Box<Report>>,
     /// Whether the latest response came from a replica that cannot run the request.
     is_declined: bool,
+    successor: Option<Box<resend::Successor>>,
     exchange: Exchange,
     /// The current upstream attempt.
     attempt: Option<Attempt>,
@@ -151,6 +152,7 @@ impl Job {
             is_retry: false,
             steps: None,
             is_declined: false,
+            successor: None,
             exchange: Exchange::Idle,
             attempt: None,
             upstream_reply: None,

@@ -9,7 +9,7 @@ use http::header::{DATE, RETRY_AFTER};
 use protocol::internal::Command;
 use protocol::internal::execution::resend::{Input, Output, Resender, Schedule};
 use protocol::internal::execution::{ClientResponse, Disposition, Event, Upstream};
-use protocol::internal::journal::{Journal, Miss, Progress, origin_of};
+use protocol::internal::journal::{Database, Journal, Miss, Progress, origin_of};
 use protocol::internal::next::is_left_to_cluster;
 use protocol::{HolderId, Millis, Timestamp, Token};
 use tokio::time::{Instant, sleep};
@@ -177,7 +177,11 @@ impl Driver {
             };
             disposition = Disposition::Unknown;
         }
-        operation.observe(store, &claim.name, expected, &mut progress);
+        if self.job.upstream.has_searched_backup() {
+            operation.observe_search(store, &claim.name, expected, &mut progress);
+        } else {
+            operation.observe(store, &claim.name, expected, &mut progress);
+        }
         self.steps = match disposition {
             Disposition::Store(_) => None,
             _ => policy.steps(&reply.head, reply.body.whole()),
@@ -196,30 +200,53 @@ impl Driver {
 
     /// Directs the next attempt to a replica that may have the request's journal and database.
     fn choose_replica(&mut self, progress: &mut Progress) {
-        let upstream = &mut self.job.upstream;
-        if let Progress::Missed(Miss::WrongDatabase { database, is_conclusive }) = progress {
-            self.is_declined =
-                !self.resender.journal().is_some_and(|journal| journal.may_move_to(database));
-            // A replica that is down may have the pinned database, unless a copy has replaced that.
-            let pin = self.resender.journal().and_then(|journal| journal.pin.as_ref());
-            let is_failover =
-                pin.is_some_and(|pin| origin_of(&pin.database) == origin_of(&database.id));
-            // A key that a restore has lost is not bound yet, and could begin anew in a backup.
-            if self.is_declined && self.resender.journal().is_some_and(Journal::is_bound) {
-                upstream.seek_database();
-            }
-            match self.is_declined {
-                true => *is_conclusive = upstream.note_declined() || is_failover,
-                false => upstream.stay(),
-            }
-        } else {
+        let (upstream, journal) = (&mut self.job.upstream, self.resender.journal());
+        let Progress::Missed(Miss::WrongDatabase { database, is_conclusive }) = progress else {
             self.is_declined = progress.lacks_required_journal();
             if self.is_declined {
                 upstream.note_declined();
             } else if progress.corrects_attempt() {
                 upstream.stay();
             }
+            self.successor.take_if(|_| progress.shows_journal() == Some(true));
+            return;
+        };
+
+        self.is_declined = !journal.is_some_and(|journal| journal.may_move_to(database));
+        if !self.is_declined {
+            self.successor = None;
+            return upstream.stay();
         }
+        // A replica that is down may have the pinned database, unless a copy has replaced that.
+        let pin = journal.and_then(|journal| journal.pin.as_ref());
+        let mut met = Box::new(Successor {
+            is_copy: pin.is_some_and(|pin| origin_of(&pin.database) == origin_of(&database.id)),
+            serves_new_requests: !upstream.has_searched_backup(),
+            database: database.clone(),
+        });
+        // A key that a restore has lost is not bound yet, and could begin anew in a backup.
+        if journal.is_some_and(Journal::is_bound) {
+            upstream.seek_database();
+            met = self.successor.take().filter(|it| it.rank() > met.rank()).unwrap_or(met);
+        }
+        *is_conclusive = upstream.note_declined() || met.is_copy;
+        database.clone_from(&met.database);
+        self.successor = Some(met);
+    }
+}
+
+/// Of the databases that have declined a request, the one that an operator may accept for it. The
+/// record keeps only the latest, which could be any that the search has passed.
+pub(super) struct Successor {
+    database: Database,
+    /// Whether it has the origin of the pinned database, as after a failover.
+    is_copy: bool,
+    serves_new_requests: bool,
+}
+
+impl Successor {
+    const fn rank(&self) -> (bool, bool) {
+        (self.is_copy, self.serves_new_requests)
     }
 }
 

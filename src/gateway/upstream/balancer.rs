@@ -147,6 +147,11 @@ impl Upstream {
         self.seeks_database = true;
     }
 
+    /// Whether the previous attempt went to a backup in that search.
+    pub(crate) fn has_searched_backup(&self) -> bool {
+        self.seeks_database && self.avoided.as_ref().is_some_and(|replica| replica.is_backup)
+    }
+
     /// A single replica with its own pool.
     #[cfg(test)]
     pub(crate) fn new(

@@ -78,12 +78,24 @@ impl ResumingOperation {
         expected: &Expectation,
         progress: &mut Progress,
     ) {
+        if let Progress::Missed(Miss::WrongDatabase { database, .. }) = progress {
+            self.databases.set_hint(name.tenant().unwrap_or_default(), &database.id);
+        }
+        self.observe_search(store, name, expected, progress);
+    }
+
+    /// Like [`Self::observe`], for a replica that new requests would not reach.
+    pub(crate) fn observe_search(
+        self: &Arc<Self>,
+        store: &Store,
+        name: &RecordName,
+        expected: &Expectation,
+        progress: &mut Progress,
+    ) {
         if let Some(label) = label(progress) {
             responses(&self.name, label).increment(1);
         }
         if let Progress::Missed(Miss::WrongDatabase { database, .. }) = progress {
-            let tenant = name.tenant().unwrap_or_default();
-            self.databases.set_hint(tenant, &database.id);
             let described = store.database(&database.id, &self.name, name);
             *database = Database { has_journal: database.has_journal, ..described };
         }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use tokio::net::TcpListener;
 
+use super::repairs::records;
 use super::required::{ALWAYS, STALLS, SUCCEEDS, library, pins, post};
 use super::stored::found;
 use super::*;
@@ -87,6 +88,39 @@ fn request_that_began_in_the_backup_returns_there_and_a_new_one_does_not() {
         library(&backup, "c", SUCCEEDS);
         assert_eq!(post(&cluster, "lost").await.code(), "outcome-indeterminate");
         assert_eq!(found(&cluster, "lost").await["next"]["reason"], "wrong_database");
+    });
+}
+
+#[test]
+fn operator_accepts_the_successor_of_a_database_and_not_one_that_the_search_has_passed() {
+    run(async {
+        for (begins_at_home, successor) in [(true, "a-2"), (true, "c-1"), (false, "b-2")] {
+            let home = Upstream::start().await;
+            let backup = Upstream::start().await;
+            library(&home, "a-1", STALLS);
+            library(&backup, "b-1", if begins_at_home { SUCCEEDS } else { STALLS });
+            let (cluster, address) = with_backup(ALWAYS, &backup).await;
+            let owner = if begins_at_home { &home } else { &backup };
+            if begins_at_home {
+                drop(bring_up(address, &home).await);
+            }
+            assert_eq!(post(&cluster, "k").await.code(), "outcome-unknown");
+            if !begins_at_home {
+                drop(bring_up(address, &home).await);
+            }
+
+            library(owner, successor, SUCCEEDS);
+            assert_eq!(post(&cluster, "k").await.code(), "outcome-indeterminate");
+            assert_eq!(found(&cluster, "k").await["progress"]["other_database"], successor);
+            if begins_at_home {
+                assert_eq!(post(&cluster, "new").await.status, 201);
+                assert_eq!(pins(&home, "new"), [successor], "the search has changed the guess");
+            }
+
+            records(&cluster, "accept-database --operation orders --reason promoted").await;
+            assert_eq!(post(&cluster, "k").await.status, 201);
+            assert_eq!(pins(owner, "k").last().unwrap(), successor);
+        }
     });
 }
 
