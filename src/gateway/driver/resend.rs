@@ -200,7 +200,7 @@ impl Driver {
 
     /// Directs the next attempt to a replica that may have the request's journal and database.
     fn choose_replica(&mut self, progress: &mut Progress) {
-        let (upstream, journal) = (&mut self.job.upstream, self.resender.journal());
+        let upstream = &mut self.job.upstream;
         let Progress::Missed(Miss::WrongDatabase { database, is_conclusive }) = progress else {
             self.is_declined = progress.lacks_required_journal();
             if self.is_declined {
@@ -212,6 +212,7 @@ impl Driver {
             return;
         };
 
+        let journal = self.resender.journal();
         self.is_declined = !journal.is_some_and(|journal| journal.may_move_to(database));
         if !self.is_declined {
             self.successor = None;
