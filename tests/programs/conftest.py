@@ -2,6 +2,7 @@
 
 import pytest
 from harness import Api, Gateway, Process
+from proxies import Proxies
 
 
 @pytest.fixture
@@ -42,3 +43,8 @@ def gateway(own, tmp_path):
 @pytest.fixture
 def api(own):
     return own(Api())
+
+
+@pytest.fixture
+def proxies(start, tmp_path):
+    return Proxies(start, tmp_path)
