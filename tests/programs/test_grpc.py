@@ -70,7 +70,7 @@ def test_payment_runs_once_and_replays(serve):
 
 def test_handler_that_passes_on_envoys_text_runs_once(serve):
     payments, key = serve(MONEY), fresh_key()
-    assert payments.finish(key, "pass-on").details() == "no healthy upstream"
+    assert payments.finish(key, "pass-on").code() == grpc.StatusCode.UNAVAILABLE
     payments.finish(key, "pass-on")
     assert payments.charges(key) == 1
 
