@@ -79,15 +79,15 @@ def test_uwsgi_loses_nothing_if_it_announces_the_close(gateway, uwsgi):
     assert not lost, f"lost {lost}"
 
 
-def test_a_failed_background_task_loses_the_next_request(gateway, uvicorn):
+def test_the_advice_names_the_remedy_for_a_failed_background_task(gateway, uvicorn):
     gate, key = gateway(uvicorn), fresh_key()
     assert gate.post("/orders", fresh_key()).status == 201
     assert gate.post("/orders", key).status == 502
     assert gate.post("/orders", key).code == "outcome-indeterminate"
-    command = [os.environ["ONCEGATE_BINARY"], "records", "show", key]
+    command = [os.environ["ONCEGATE_BINARY"], "policy", "advice"]
     command += ["--api", f"http://127.0.0.1:{gate.api_port}"]
     command += ["--token-file", gate.log.parent / f"data-{gate.port}/admin.token"]
-    assert "upstream_idle_timeout" in subprocess.check_output(command, text=True)
+    wait_for(lambda: "upstream_idle_timeout" in subprocess.check_output(command, text=True), 20)
 
 
 def test_a_failed_background_task_blocks_no_key_without_reuse(gateway, uvicorn):
