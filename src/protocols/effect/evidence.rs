@@ -109,11 +109,14 @@ fn oncegate(reply: &Reply<'_>) -> Option<Evidence> {
 /// that they have sent, so those leave the outcome unknown.
 fn proxy_status(reply: &Reply<'_>) -> Option<Evidence> {
     let lines = reply.parts.headers.get_all("proxy-status").iter().filter(|_| reply.status >= 500);
-    let parameters = lines.flat_map(|line| line.to_str().unwrap_or_default().split([',', ';']));
+    let members = lines.flat_map(|line| line.to_str().unwrap_or_default().split(','));
+    let members = members.filter(|member| !is_weak_nginx_report(member) || is_nginx_page(reply));
+    let parameters = members.flat_map(|member| member.split(';'));
     let errors = parameters.filter_map(|parameter| parameter.trim().strip_prefix("error="));
+    // Envoy also adds this one to the API's own error, if a limit keeps it from retrying.
+    let errors = errors.filter(|error| *error != "connection_limit_reached");
     let evidence = |error| match error {
         "connection_refused"
-        | "connection_limit_reached"
         | "destination_not_found"
         | "destination_ip_prohibited"
         | "destination_ip_unroutable"
@@ -125,16 +128,35 @@ fn proxy_status(reply: &Reply<'_>) -> Option<Evidence> {
     errors.map(evidence).max()
 }
 
+/// Whether a member of `Proxy-Status` lacks the `bytes-received=0` of the guide's nginx block. Users
+/// may have a block that checks only `$upstream_bytes_sent`. nginx sets that variable late, so such
+/// a block also marks a 502 or a 504 that the handler has sent.
+fn is_weak_nginx_report(member: &str) -> bool {
+    member.split(';').map(str::trim).eq(["nginx", "error=connection_refused"])
+}
+
+/// Whether nginx has written the response itself: its default page, or an error page for gRPC.
+fn is_nginx_page(reply: &Reply<'_>) -> bool {
+    let heading = match reply.status {
+        502 => "<center><h1>502 Bad Gateway</h1></center>",
+        _ => "<center><h1>504 Gateway Time-out</h1></center>",
+    };
+    let is_default = reply.text.starts_with("<html>") && reply.text.contains(heading);
+    // A bridge from gRPC to JSON keeps the handler's `grpc-status`.
+    let is_bridged = reply.header("content-type") == Some("application/json");
+    is_default || (reply.has("grpc-status") && !is_bridged)
+}
+
 /// Envoy, which Istio, Consul and many ingress controllers run.
 fn envoy(reply: &Reply<'_>) -> Option<Evidence> {
     const RESET: &str = "upstream connect error or disconnect/reset before headers";
-    const NOT_SENT: [&str; 6] = [
+    // "remote refused stream reset" is not among them, because HAProxy refuses streams that ran.
+    const NOT_SENT: [&str; 5] = [
         "connection failure",
         "local connection failure",
         "remote connection failure",
         "connection timeout",
         "overflow",
-        "remote refused stream reset",
     ];
     if !matches!(reply.status, 502 | 503) {
         return None;

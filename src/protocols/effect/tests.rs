@@ -27,11 +27,20 @@ macro_rules! reset {
 const ENVOY: &str = "server: istio-envoy";
 const RELAYED: &str = "server: envoy\nx-envoy-upstream-service-time: 3";
 const NGINX_503: &str = "<center><h1>503 Service Temporarily Unavailable</h1></center>";
+const NGINX_502: &str = "<html>\r\n<body>\r\n<center><h1>502 Bad Gateway</h1></center>";
+const NGINX_504: &str = "<html>\r\n<body>\r\n<center><h1>504 Gateway Time-out</h1></center>";
+
+macro_rules! nginx_report {
+    ($rest:literal) => {
+        concat!("proxy-status: nginx; error=connection_refused", $rest)
+    };
+}
 
 const NEVER_SENT: &[Reply<'_>] = &[
     (503, ENVOY, reset!("reset reason: connection failure")),
     (503, "", reset!("reset reason: connection timeout")),
     (503, ENVOY, reset!("reset reason: overflow")),
+    (503, "proxy-status: envoy; error=connection_limit_reached", reset!("reset reason: overflow")),
     (503, ENVOY, reset!("reset reason: remote connection failure, transport failure reason: x")),
     (503, ENVOY, "no healthy upstream"),
     (502, "l5d-proxy-error: endpoint 10.0.0.1:80: client error (Connect)", ""),
@@ -43,12 +52,23 @@ const NEVER_SENT: &[Reply<'_>] = &[
     (503, "server: awselb/2.0", NGINX_503),
     (521, "server: cloudflare", "error code: 521"),
     (502, "proxy-status: inner; error=connection_refused, outer; received-status=502", ""),
+    (502, nginx_report!("; bytes-received=0"), "a custom page"),
+    (502, nginx_report!(""), NGINX_502),
+    (504, nginx_report!(", outer; received-status=504"), NGINX_504),
+    (502, nginx_report!("\ngrpc-status: 14"), ""),
 ];
 
 const LOST: &[Reply<'_>] = &[
     (503, ENVOY, reset!("reset reason: connection termination")),
     (503, RELAYED, reset!("reset reason: connection termination")),
     (503, "retry-after: 1", reset!("reset reason: remote reset")),
+    (503, ENVOY, reset!("reset reason: remote refused stream reset")),
+    (504, nginx_report!(""), "the provider timed out"),
+    (504, nginx_report!(""), NGINX_502),
+    (502, nginx_report!(", outer; received-status=502"), ""),
+    (502, nginx_report!(""), r#"{"provider":"<center><h1>502 Bad Gateway</h1></center>"}"#),
+    (504, nginx_report!("\ngrpc-status: 4\ncontent-type: application/json"), "{}"),
+    (504, nginx_report!("\ngrpc-status: 4\ncontent-type: application/grpc"), ""),
     (503, ENVOY, reset!("reset reason: a reason from a later release")),
     (503, ENVOY, reset!("reset reason: local reset, transport failure reason: overflow")),
     (503, ENVOY, reset!("retried and the latest reset reason: remote connection failure")),
@@ -80,6 +100,7 @@ const LOST: &[Reply<'_>] = &[
 const INCONCLUSIVE: &[Reply<'_>] = &[
     (503, RELAYED, "down for maintenance"),
     (503, RELAYED, "no healthy upstream"),
+    (500, "proxy-status: envoy; error=connection_limit_reached", "the handler has failed"),
     (503, RELAYED, reset!("reset reason: connection failure")),
     (503, "", r#"{"error":"no healthy upstream"}"#),
     (500, RELAYED, reset!("reset reason: connection termination")),

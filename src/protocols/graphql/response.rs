@@ -18,9 +18,6 @@ use crate::protocols::Protocol;
 use crate::protocols::effect::evidence::Evidence;
 use crate::protocols::effect::{EffectRules, ResponseParts, declared_outcome};
 
-/// The media type of servers that report a rejection with status 400.
-const GRAPHQL_RESPONSE: &[u8] = b"application/graphql-response+json";
-
 /// The server lacks the document. Some servers add `"data": null` to these errors.
 const UNKNOWN_DOCUMENT: [&str; 5] = [
     "PERSISTED_QUERY_NOT_FOUND",
@@ -45,7 +42,8 @@ const REQUEST_REJECTED: [&str; 7] = [
 const FIELD_REJECTED: [&str; 4] =
     ["FORBIDDEN", "UNAUTHENTICATED", "access-denied", "validation-failed"];
 
-/// Codes that resolvers use too. They count only with a 4xx status.
+/// Codes that resolvers use too. They count only with a 4xx status other than 406, because Apollo
+/// Server checks `Accept` after it has executed.
 const BAD_INPUT: [&str; 2] = ["BAD_REQUEST", "BAD_USER_INPUT"];
 
 /// What a request selects, which limits what can have run before an error.
@@ -180,7 +178,6 @@ impl<'a> GraphqlError<'a> {
     /// Whether this error, in a result without `data`, is known to precede execution.
     fn is_rejection(self, response: &ResponseParts<'_>, fields: RootFields) -> bool {
         let (status, code) = (response.status, self.code());
-        let media_type = response.headers.get(CONTENT_TYPE).map_or(&[][..], |it| it.as_bytes());
         // Hasura reports a failure during execution with status 200.
         let is_first_resolver = match fields {
             RootFields::Flat => true,
@@ -192,10 +189,9 @@ impl<'a> GraphqlError<'a> {
         }
         let is_located = member(self.0, "locations").is_some_and(|it| elements(it).count() > 0);
         let is_invalid = (is_located && status < 500)
-            || (BAD_INPUT.contains(&&*code) && (400..500).contains(&status));
+            || (BAD_INPUT.contains(&&*code) && (400..500).contains(&status) && status != 406);
         REQUEST_REJECTED.contains(&&*code)
             || (is_invalid && (fields != RootFields::Several || matches!(status, 400 | 422)))
-            || (status == 400 && media_type.starts_with(GRAPHQL_RESPONSE))
     }
 }
 
@@ -229,6 +225,8 @@ mod tests {
             (400, error("", "BAD_USER_INPUT", ""), Release),
             (500, error("", "UNAUTHENTICATED", ""), Release),
             (200, error("", "OTHER", located), Release),
+            (415, error("", "BAD_REQUEST", ""), Release),
+            (406, error("", "BAD_REQUEST", ""), Store),
             (200, error("", "BAD_USER_INPUT", ""), Store),
             (200, error("", "OTHER", ""), Store),
             (500, error("", "INTERNAL_SERVER_ERROR", located), Store),
@@ -252,11 +250,11 @@ mod tests {
     }
 
     #[test]
-    fn headers_can_confirm_or_override_a_rejection() {
+    fn headers_can_override_a_rejection_but_not_prove_one() {
         let rules = rules(PROFILE, Application);
         let (strict, unknown) =
             ("content-type: application/graphql-response+json", error("", "X", ""));
-        assert_eq!(effect(&rules, (400, strict, &unknown)), Release);
+        assert_eq!(effect(&rules, (400, strict, &unknown)), Store);
         assert_eq!(effect(&rules, (400, JSON, &unknown)), Store);
         assert_eq!(effect(&rules, (200, "content-type: text/plain", MISS)), Store);
         assert_eq!(

@@ -13,9 +13,8 @@ use http::{HeaderMap, HeaderValue};
 use protocol::policy::{Effect, ResponseSource};
 
 use crate::net::rpc::{PUSHBACK, RpcCode, RpcProtocol, RpcStatus, STATUS};
-use crate::protocols::effect::{
-    EffectRules, ResponseParts, declared_outcome, evidence, exact_rule,
-};
+use crate::protocols::effect::evidence::{self, Evidence};
+use crate::protocols::effect::{EffectRules, ResponseParts, declared_outcome, exact_rule};
 
 /// How libraries report a connection that broke during a call. Any fragment is enough, because a
 /// wrong match only blocks a key.
@@ -82,8 +81,12 @@ impl EffectRules {
         if pushback.is_some_and(|it| it.as_bytes().iter().all(u8::is_ascii_digit)) {
             rpc.metadata.insert(RETRY_AFTER, HeaderValue::from(0));
         }
-        let (status, body) = (http_status(rpc.code), response.body.map(|_| rpc.message.as_bytes()));
-        let equivalent = ResponseParts { status, headers: &rpc.metadata, body, ..*response };
+        // `grpc-status` would pass for nginx's error page, but a bridge has made this status a 504.
+        if rpc.code == RpcCode::DeadlineExceeded && response.status == 504 {
+            rpc.metadata.remove(STATUS);
+        }
+        let equivalent = self.equivalent(&rpc, response);
+        let status = equivalent.status;
         let effect = self.effect_of_http(&equivalent);
         let is_sound = match effect {
             _ if declared_outcome(&rpc.metadata) == Some(effect) => true,
@@ -93,6 +96,28 @@ impl EffectRules {
             _ => !may_hide_execution(&rpc) && !self.may_be_generated(&rpc, response),
         };
         Some(if is_sound { effect } else { self.without_proof(status, effect) })
+    }
+
+    /// The HTTP response that stands for `rpc`. Its body is the status message.
+    fn equivalent<'a>(
+        &self,
+        rpc: &'a RpcStatus,
+        response: &ResponseParts<'_>,
+    ) -> ResponseParts<'a> {
+        let equivalent = ResponseParts {
+            status: http_status(rpc.code),
+            headers: &rpc.metadata,
+            body: response.body.map(|_| rpc.message.as_bytes()),
+            attempt_no: response.attempt_no,
+        };
+        // A handler that has charged may return the `no healthy upstream` of a call that it made.
+        // So a message proves that nothing ran only if the user has declared a proxy.
+        let may_be_passed_on = self.source != ResponseSource::Proxy
+            && evidence::of(&equivalent) == Some(Evidence::NotExecuted);
+        match may_be_passed_on {
+            true => ResponseParts { body: equivalent.body.map(|_| &[][..]), ..equivalent },
+            false => equivalent,
+        }
     }
 
     /// A plain HTTP response to a call does not come from its handler.
@@ -253,6 +278,16 @@ mod tests {
     }
 
     #[test]
+    fn message_of_a_proxy_releases_a_payment_only_behind_a_declared_one() {
+        for message in ["no healthy upstream", "drop overload", "no available server"] {
+            let trailers = format!("grpc-status: 14\ngrpc-message: {message}");
+            for (source, expected) in [(Application, Unknown), (Proxy, Release)] {
+                assert_eq!(effect(&rules("money = true", source), &trailers, 1), expected);
+            }
+        }
+    }
+
+    #[test]
     fn generated_statuses_release_a_key_only_with_proof() {
         let reset = "14\ngrpc-message: upstream connect error or disconnect/reset before headers. \
             reset reason:%20connection";
@@ -267,6 +302,9 @@ mod tests {
             (Application, "14\nserver: Kestrel", Release),
             (Application, &format!("{reset} termination"), Unknown),
             (Proxy, &format!("{reset} failure"), Release),
+            (Application, &format!("{reset} failure"), Unknown),
+            (Application, "14\nproxy-status: nginx; error=connection_refused", Release),
+            (Application, "4\nproxy-status: nginx; error=connection_refused", Release),
             (Proxy, "14\ngrpc-retry-pushback-ms: 50", Release),
             (Proxy, "14\ngrpc-retry-pushback-ms: -1", Unknown),
             (Proxy, "14\nidempotency-outcome: retryable", Release),

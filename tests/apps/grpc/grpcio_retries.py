@@ -22,6 +22,11 @@ def outlast_connection(request: bytes, context: grpc.ServicerContext) -> bytes:
     return b""
 
 
+def pass_on(request: bytes, context: grpc.ServicerContext) -> None:
+    executions.append(request)
+    context.abort(grpc.StatusCode.UNAVAILABLE, "no healthy upstream")
+
+
 def problem(method: str, *metadata: tuple[str, str]) -> str:
     with grpc.insecure_channel(GATEWAY, [("grpc.enable_http_proxy", 0), ("grpc.service_config", CONFIG)]) as channel:
         call = channel.unary_unary(f"/shop.Payments/{method}").future(
@@ -31,6 +36,7 @@ def problem(method: str, *metadata: tuple[str, str]) -> str:
 
 
 methods = dict.fromkeys(["Charge", "Refund"], grpc.unary_unary_rpc_method_handler(outlast_connection))
+methods["Payout"] = grpc.unary_unary_rpc_method_handler(pass_on)
 server = grpc.server(
     ThreadPoolExecutor(8),
     [grpc.method_handlers_generic_handler("shop.Payments", methods)],
@@ -38,7 +44,8 @@ server = grpc.server(
 )
 server.add_insecure_port(UPSTREAM)
 server.start()
-problems = [problem("Charge", ("idempotency-key", "k")), problem("Refund")]
+problems = [problem(method, ("idempotency-key", "k")) for method in ["Payout", "Charge"]]
+problems.append(problem("Refund"))
 server.stop(0).wait()
-assert executions == [b"Charge"], executions
-assert problems == ["outcome-indeterminate", "key-missing"], problems
+assert executions == [b"Payout", b"Charge"], executions
+assert problems == ["outcome-indeterminate", "outcome-indeterminate", "key-missing"], problems

@@ -38,7 +38,8 @@ fn grpcio_calls_are_protected_with_tls_and_encryption_at_rest() {
 fn grpcio_retries_repeat_neither_an_aborted_call_nor_one_with_an_unreadable_key() {
     run(async {
         let refund = "[[operation]]\nmatch = 'POST /shop.Payments/Refund'\nmoney = true\n\
-            key_from = ['/request_id']\n";
+            key_from = ['/request_id']\n\
+            [[operation]]\nmatch = 'POST /shop.Payments/Payout'\nmoney = true\n";
         let upstream = Node::reserve().gateway;
         let cluster = Setup::single(policy(&["a"], refund), upstream).start().await;
         let mut script = Command::new(tools::python("grpc"));

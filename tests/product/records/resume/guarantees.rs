@@ -49,7 +49,7 @@ fn request_finds_its_database_among_replicas_and_old_code() {
         old.on("/orders", |_, _| {
             let response = Response::builder().status(502);
             response
-                .header("proxy-status", "nginx; error=connection_refused")
+                .header("proxy-status", "nginx; error=connection_refused; bytes-received=0")
                 .body(whole(""))
                 .unwrap()
         });
