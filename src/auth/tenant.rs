@@ -20,7 +20,8 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::Timestamp;
 use ring::digest::SHA256;
 
-pub(crate) use credentials::{Credentials, cookies};
+pub(crate) use cookie_pieces::may_hold_credential;
+pub(crate) use credentials::{Credentials, cookies, unnamed_pieces};
 pub(crate) use forward::AuthUpstream;
 use forward::Forwarder;
 use jwt::{Bearer, TokenVerifier};
@@ -34,10 +35,11 @@ use super::token::{TOKEN_BYTES_MAX, TokenError, is_subject};
 use crate::config::policy::reserved::{
     ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, TRUSTED_CREDENTIAL,
 };
-use crate::config::{AuthOptions, Callers, Policy, TrustedHeader, is_name};
+use crate::config::{AuthOptions, Callers, CredentialSource, Policy, TrustedHeader, is_name};
 use crate::net::listener::Client;
 use crate::problem::{Code, NO_CREDENTIAL, Problem};
 
+mod cookie_pieces;
 mod credentials;
 mod former;
 mod forward;
@@ -223,27 +225,46 @@ impl Tenants {
                 return caller.permit(Use::Gateway);
             }
             if let Some(forwarder) = &self.shared.forwarder
-                && let Some(credentials) = Credentials::find(headers, &forwarder.settings.from)
+                && let Some(credentials) =
+                    self.delegated(headers, &forwarder.settings.from, callers)
             {
                 self.require_complete()?;
                 let identity = Box::pin(forwarder.verify(head, &credentials)).await?;
                 return Ok(Identity { tenant: self.tenant(&identity.tenant)?, ..identity });
             }
             if let Some(passthrough) = &options.passthrough
-                && let Some(credentials) = Credentials::find(headers, &passthrough.from)
+                && let Some(credentials) = self.delegated(headers, &passthrough.from, callers)
             {
                 self.require_complete()?;
                 let credential = credentials.name(passthrough.rotation, &digest_key.await?).into();
                 return Ok(Identity { tenant: Arc::clone(&passthrough.tenant), credential });
             }
-            if headers.contains_key(AUTHORIZATION) || headers.contains_key(options.api_key_header())
-            {
+            if self.has_credential_header(headers) {
                 return Err(self.unlisted_credential(headers));
             }
         }
         let tenant = callers.tenant.clone().ok_or_else(|| self.unlisted_credential(headers))?;
         self.require_complete()?;
         Ok(Identity { tenant, credential: ANONYMOUS_CREDENTIAL.into() })
+    }
+
+    /// The credentials that passthrough or forward auth identifies the caller by.
+    ///
+    /// The pieces of a cookie do not keep a request from being a guest's. Its live keys are in the
+    /// guests' tenant, and would run again in another.
+    fn delegated<'a>(
+        &self,
+        headers: &'a HeaderMap,
+        sources: &'a [CredentialSource],
+        callers: &Callers,
+    ) -> Option<Credentials<'a>> {
+        let may_be_guest = || callers.tenant.is_some() && !self.has_credential_header(headers);
+        Credentials::find(headers, sources).filter(|it| !(it.are_only_pieces() && may_be_guest()))
+    }
+
+    fn has_credential_header(&self, headers: &HeaderMap) -> bool {
+        headers.contains_key(AUTHORIZATION)
+            || headers.contains_key(self.shared.options.api_key_header())
     }
 
     /// Whether `caller` was named by a token or an auth endpoint, and a fresh token would be too.

@@ -99,6 +99,11 @@ impl<'a> RouteMatch<'a> {
         scope
     }
 
+    /// The authentication settings of the operation's policy.
+    pub(crate) fn auth(&self) -> &'a AuthOptions {
+        self.auth
+    }
+
     pub(crate) fn caller_kind(&self, credential: &str) -> CallerKind {
         CallerKind::of(credential, self.auth, self.settings.callers.tenant.is_some())
     }

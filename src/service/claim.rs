@@ -219,11 +219,13 @@ impl<'a> ClaimBuilder<'a> {
         require_keys(store, self.policy)?;
         let (policy, route, record) = (self.policy, self.route, self.record);
         let Identity { tenant, credential } = &record.identity;
+        // Under "stable", only the pieces of a cookie may tell the callers of one name apart.
+        let is_name_shared = record.pieces.is_some() && !record.is_bound;
         let input = input
             .bound_to(record.binding())
             .sharing_with_bound(shares_with_unverified(policy, route, tenant, credential))
             .with_protocol(self.route.settings.protocol)
-            .requiring_match(requires_match(policy, route, tenant, credential));
+            .requiring_match(is_name_shared || requires_match(policy, route, tenant, credential));
         let mut request_digest = input.request_digest(route.settings);
         if store.supports(RELEASE_0_11) {
             input.note_escapes(&mut request_digest);

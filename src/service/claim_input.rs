@@ -3,6 +3,7 @@
 //! It is needed to recompute the fingerprint under an existing record's rules, and to report which
 //! fields differ on key reuse.
 
+mod binding;
 mod escapes;
 mod parts;
 mod redigest;
@@ -15,11 +16,10 @@ use http::{HeaderMap, HeaderValue, Method};
 use protocol::Fingerprint;
 use protocol::fingerprint::{self, ListedHeader, OutlineKey, RequestParts, Rules};
 use protocol::internal::RequestDigest;
-use sha2::{Digest, Sha256};
 
+pub(crate) use self::binding::{Binding, is_from_anyone};
 use self::escapes::Escapes;
 pub(crate) use self::redigest::normalized_fingerprint;
-use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::{OperationSettings, Source};
 use crate::net::body::decompress::Content;
 use crate::net::offload;
@@ -32,17 +32,14 @@ use crate::service::naming::{Framework, Spelling};
 use crate::service::sub_account;
 use crate::telemetry::log_limit::LogLimit;
 
-/// The length of the prefix that identifies the caller in a bound fingerprint.
-const CALLER_TAG_BYTES: usize = 8;
-
 /// A claim's content and outline key.
 #[derive(Clone)]
 pub(crate) struct ClaimInput {
     content: ClaimContent,
     /// `None` for opaque content, which has no outline.
     key: Option<OutlineKey>,
-    /// The digest of the credential name that fingerprints are bound to.
-    caller: Option<[u8; 32]>,
+    /// The caller that fingerprints are bound to.
+    caller: Option<Binding>,
     /// Whether the key's record may be bound to a credential although this claim is not.
     may_meet_bound: bool,
     /// Whether a record that was imported without its request must not be replayed.
@@ -117,8 +114,8 @@ impl ClaimInput {
     }
 
     /// Makes the same request from any other caller count as a different request.
-    pub(crate) fn bound_to(self, credential: Option<&str>) -> Self {
-        Self { caller: credential.map(|name| Sha256::digest(name).into()), ..self }
+    pub(crate) fn bound_to(self, caller: Option<Binding>) -> Self {
+        Self { caller, ..self }
     }
 
     /// Notes whether callers whose fingerprints are bound share this claim's key space.
@@ -157,8 +154,8 @@ impl ClaimInput {
     /// Whether the stored request came with another credential.
     pub(crate) fn is_other_caller(&self, stored: &RequestDigest) -> bool {
         match self.caller {
-            Some(caller) => !has_caller_tag(stored, &caller),
-            None => is_bound_to(stored, ANONYMOUS_CREDENTIAL),
+            Some(caller) => !caller.is_of(stored),
+            None => is_from_anyone(stored),
         }
     }
 
@@ -246,9 +243,7 @@ impl ClaimInput {
         if let Some(caller) =
             self.caller.filter(|_| request_digest.fingerprint != Fingerprint::UNKNOWN)
         {
-            let digest = &mut request_digest.fingerprint.digest;
-            *digest = Sha256::digest([caller, *digest].as_flattened()).into();
-            digest[..CALLER_TAG_BYTES].copy_from_slice(&caller[..CALLER_TAG_BYTES]);
+            caller.apply(&mut request_digest.fingerprint.digest);
         }
         request_digest
     }
@@ -291,15 +286,6 @@ impl ClaimInput {
             }
         }
     }
-}
-
-/// Whether a stored request was [bound to](ClaimInput::bound_to) `credential`.
-pub(super) fn is_bound_to(stored: &RequestDigest, credential: &str) -> bool {
-    has_caller_tag(stored, &Sha256::digest(credential))
-}
-
-fn has_caller_tag(stored: &RequestDigest, caller: &[u8]) -> bool {
-    stored.fingerprint.digest.starts_with(&caller[..CALLER_TAG_BYTES])
 }
 
 /// Refuses a key that another credential has used. Only the operator can cure that.

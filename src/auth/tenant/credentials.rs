@@ -3,49 +3,101 @@
 use http::HeaderMap;
 use http::header::COOKIE;
 use ring::hmac;
+use sha2::{Digest, Sha256};
 
+use super::cookie_pieces;
 use crate::config::policy::reserved::{PASSTHROUGH_PREFIX, SESSION_PREFIX};
-use crate::config::{CredentialSource, Rotation};
+use crate::config::{CallerKind, CredentialSource, Rotation, RouteMatch};
 
-/// Every non-empty credential of a request, by header name. Cookies come last, one entry each.
+/// Every non-empty credential of a request.
 ///
 /// All of them identify the caller together, because it is unknown which one the API uses.
-pub(crate) struct Credentials<'a>(pub(super) Vec<(&'a str, &'a [u8])>);
+pub(crate) struct Credentials<'a> {
+    /// Those that the policy lists, by header name. Cookies come last, one entry each.
+    listed: Vec<(&'a str, &'a [u8])>,
+    /// The [pieces](cookie_pieces) of the listed cookies, if one is split.
+    pieces: Option<Vec<&'a [u8]>>,
+}
 
 impl<'a> Credentials<'a> {
     /// Returns `None` if the request has no credential in `sources`.
     pub(crate) fn find(headers: &'a HeaderMap, sources: &'a [CredentialSource]) -> Option<Self> {
-        let mut found = Vec::new();
+        let mut listed = Vec::new();
         for source in sources {
             if let CredentialSource::Header(name) = source {
                 let values = headers.get_all(name).into_iter().map(|it| it.as_bytes().trim_ascii());
-                found.extend(values.filter(|it| !it.is_empty()).map(|it| (name.as_str(), it)));
+                listed.extend(values.filter(|it| !it.is_empty()).map(|it| (name.as_str(), it)));
             }
         }
         let is_wanted = |name: &[u8]| sources.iter().any(|source| source.reads_cookie(name));
         let mut cookies: Vec<_> = cookies(headers).filter(|(name, _)| is_wanted(name)).collect();
         // The sort is stable: among cookies of one name, the order decides which the API reads.
         cookies.sort_by_key(|(name, _)| *name);
-        found.extend(cookies.into_iter().map(|(_, pair)| ("cookie", pair)));
-        (!found.is_empty()).then_some(Self(found))
+        listed.extend(cookies.into_iter().map(|(_, pair)| ("cookie", pair)));
+
+        let pieces = cookie_pieces::unlisted(headers, sources);
+        (!listed.is_empty() || pieces.is_some()).then_some(Self { listed, pieces })
     }
 
-    /// The passthrough credential name. It is part of record names, so it must never change.
+    /// Whether the request has nothing but the pieces of a cookie.
+    pub(super) fn are_only_pieces(&self) -> bool {
+        self.listed.is_empty()
+    }
+
+    /// The header name and the value of each credential and each piece.
+    pub(super) fn all(&self) -> impl Iterator<Item = (&'a str, &'a [u8])> {
+        let pieces = self.pieces.iter().flatten().map(|pair| ("cookie", *pair));
+        self.listed.iter().copied().chain(pieces)
+    }
+
+    /// The passthrough credential name. It is part of record names, so it must never change. That
+    /// is why it covers pieces only if there is nothing else.
     pub(crate) fn name(&self, rotation: Rotation, key: &[u8; 32]) -> String {
-        let headers = self.0.iter().take_while(|(name, _)| *name != COOKIE.as_str()).count();
-        let (prefix, credentials) = match rotation {
-            Rotation::Mixed if headers == 0 => (SESSION_PREFIX, &self.0[..]),
-            Rotation::Mixed => (PASSTHROUGH_PREFIX, &self.0[..headers]),
-            Rotation::Stable | Rotation::Rotating => (PASSTHROUGH_PREFIX, &self.0[..]),
+        let (prefix, count) = match (rotation, self.header_count()) {
+            (Rotation::Mixed, 0) => (SESSION_PREFIX, self.listed.len()),
+            (Rotation::Mixed, headers) => (PASSTHROUGH_PREFIX, headers),
+            (Rotation::Stable | Rotation::Rotating, _) => (PASSTHROUGH_PREFIX, self.listed.len()),
         };
+        let count = if self.are_only_pieces() { usize::MAX } else { count };
+
         let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
-        for part in credentials.iter().flat_map(|(name, value)| [name.as_bytes(), *value]) {
+        for part in self.all().take(count).flat_map(|(name, value)| [name.as_bytes(), value]) {
             mac.update(&(part.len() as u64).to_be_bytes());
             mac.update(part);
         }
         let digest = *mac.sign().as_ref().first_chunk().expect("SHA-256 has 32 bytes");
         format!("{prefix}{:032x}", u128::from_be_bytes(digest))
     }
+
+    fn header_count(&self) -> usize {
+        self.listed.iter().take_while(|(name, _)| *name != COOKIE.as_str()).count()
+    }
+}
+
+/// A digest of the cookie pieces that identify a caller, but that its `credential` name leaves out.
+///
+/// Every ASP.NET user with a split cookie has the name of `chunks-2`, and one of Auth.js is a guest
+/// on a route that admits guests. Fingerprints cover this digest, so that none of them gets the
+/// response of another.
+pub(crate) fn unnamed_pieces(
+    headers: &HeaderMap,
+    route: &RouteMatch<'_>,
+    credential: &str,
+) -> Option<[u8; 32]> {
+    if !route.is_unverified(credential) {
+        return None;
+    }
+    let auth = route.auth();
+    let pieces = cookie_pieces::unlisted(headers, auth.delegated_sources())?;
+    if route.caller_kind(credential) != CallerKind::Anonymous {
+        let found = Credentials::find(headers, auth.delegated_sources())?;
+        let ignores_cookies = auth.rotation() == Some(Rotation::Mixed) && found.header_count() > 0;
+        if ignores_cookies || found.are_only_pieces() {
+            return None;
+        }
+    }
+    // No pair contains the separator.
+    Some(Sha256::digest(pieces.join(&b';')).into())
 }
 
 /// The name and the whole `name=value` pair of each cookie that has a value.

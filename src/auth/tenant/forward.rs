@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use self::verdict::Verdict;
 use super::credentials::Credentials;
-use super::{Identity, unauthenticated};
+use super::{Identity, may_hold_credential, unauthenticated};
 use crate::auth::endpoint::EndpointClient;
 use crate::config::{ForwardAuth, ForwardTarget};
 use crate::net::listener::Client;
@@ -169,8 +169,7 @@ impl Forwarder {
         }
         let lines = response.headers().get_all(SET_COOKIE).into_iter();
         let names = lines.filter_map(|line| line.as_bytes().split(|byte| *byte == b'=').next());
-        let is_listed =
-            |name: &[u8]| self.settings.from.iter().any(|source| source.reads_cookie(name));
+        let is_listed = |name: &[u8]| may_hold_credential(&self.settings.from, name);
         if !names.map(<[u8]>::trim_ascii).any(is_listed) {
             return;
         }
@@ -218,7 +217,7 @@ impl fmt::Debug for Forwarder {
 /// toward the upstream, the scheme and addresses from earlier proxies are kept.
 fn subrequest(head: &Parts, credentials: &Credentials<'_>) -> Result<HeaderMap, http::Error> {
     let (mut headers, mut cookies) = (HeaderMap::new(), Vec::new());
-    for &(name, value) in &credentials.0 {
+    for (name, value) in credentials.all() {
         if name == COOKIE {
             cookies.push(value);
         } else {

@@ -4,7 +4,7 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use protocol::Timestamp;
 
-use super::{Credentials, Identity, Tenants};
+use super::{Identity, Tenants};
 use crate::config::policy::reserved::{
     CALLER_PREFIX, JWT_PREFIX, PASSTHROUGH_PREFIX, TRUSTED_CREDENTIAL,
 };
@@ -29,8 +29,9 @@ impl Tenants {
             if is_token && headers.contains_key(AUTHORIZATION) && options.jwt.jwks_url.is_some() {
                 return Ok((self.token_user(), Some("auth.jwt.jwks_url")));
             }
+            let asked_as = if callers.needs_credential { &Callers::default() } else { callers };
             if let Some(forward) = &options.forward
-                && Credentials::find(headers, &forward.from).is_some()
+                && self.delegated(headers, &forward.from, asked_as).is_some()
                 && self.verify(headers, &[], now, |key| self.api_key(key)).await?.is_none()
             {
                 return Ok((self.typical_caller(), Some("auth.forward.url")));

@@ -9,6 +9,7 @@ use super::scenarios::Session;
 use super::trace::{Scenario, Trace};
 use super::variant::Variant;
 use super::{Header, advice, gaps};
+use crate::auth::tenant::may_hold_credential;
 use crate::cli::CliError;
 use crate::service::advice::{Entry, headers, probed};
 
@@ -118,7 +119,7 @@ impl Session<'_> {
     fn list_renewed_cookies(&mut self) {
         let sources = self.rig.template.policy.auth_options.delegated_sources();
         let mut names = self.clean.attempt.cookies.clone();
-        names.retain(|name| sources.iter().any(|source| source.reads_cookie(name.as_bytes())));
+        names.retain(|name| may_hold_credential(sources, name.as_bytes()));
         if !names.is_empty() {
             let line = Line::new(Verdict::Unchecked).detail(names.join(", "));
             self.report.add("cookies that a replay lacks", line.warn(advice::UNSTORED_COOKIE));

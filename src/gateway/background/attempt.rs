@@ -123,7 +123,11 @@ impl Gateway {
         let (body, slot, reservation) =
             self.reserve(&holder, &memory, body, route.settings).await?;
         let context = Context::without_client(&route, &original.client);
-        let located = self.locate(head, &body, context, &identity, &memory).await?;
+        let mut located = self.locate(head, &body, context, &identity, &memory).await?;
+        // The request is the record's own, also if its claim did not compare cookie pieces.
+        if !located.record.is_bound_like(&generation.print) {
+            located.record.pieces = None;
+        }
         let origin = Origin::of(&head.headers);
         let prepared = self.prepare(located, &origin).await?;
         let mut job = self.job((head, body), context, &identity, prepared, memory).await;

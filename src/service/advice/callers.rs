@@ -15,7 +15,7 @@ use super::Subject;
 use super::cookies::is_routine;
 use super::headers::{NAME_BYTES_MAX, is_credential, is_forgery_token, mentions};
 use super::lines::{list, quoted, table_of};
-use crate::auth::tenant::cookies;
+use crate::auth::tenant::{cookies, may_hold_credential};
 use crate::config::{
     CredentialSource, ForwardTenant, Isolate, OperationSettings, Policy, Rotation,
 };
@@ -167,7 +167,9 @@ fn credentials(subject: Subject<'_>, headers: &HeaderMap) -> Vec<CredentialSourc
 
     // If the policy knows the session's cookie, the others are preferences and the like.
     let listed = subject.policy.auth_options.delegated_sources().iter();
-    let known = listed.filter(|source| cookies(headers).any(|(name, _)| source.reads_cookie(name)));
+    let known = listed.filter(|source| {
+        cookies(headers).any(|(name, _)| may_hold_credential(std::slice::from_ref(source), name))
+    });
     let known = Vec::from_iter(known.cloned());
     if known.is_empty() {
         let names = cookies(headers).map(|(name, _)| String::from_utf8_lossy(name).into_owned());

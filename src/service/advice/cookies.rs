@@ -4,7 +4,7 @@ use http::HeaderMap;
 use http::header::{AUTHORIZATION, SET_COOKIE};
 
 use super::headers::{is_forgery_token, mentions};
-use crate::auth::tenant::cookies;
+use crate::auth::tenant::{cookies, may_hold_credential};
 use crate::config::{CredentialSource, Policy};
 
 /// The cookies of analytics, load balancers and consent banners, by how their names begin. A wrong
@@ -79,7 +79,7 @@ pub(super) fn sets_needed(
     pairs.any(|(name, value)| {
         let name = name.trim();
         let is_removal = matches!(value.trim(), "" | "\"\"" | "deleted");
-        let is_listed = sources.iter().any(|source| source.reads_cookie(name.as_bytes()));
+        let is_listed = may_hold_credential(sources, name.as_bytes());
         if is_removal || (!is_listed && (is_routine(name) || mentions(name, &NOTICE_WORDS))) {
             return false;
         }

@@ -4,7 +4,7 @@ use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderMap, HeaderName};
 use protocol::policy::check_compared_header;
 
-use crate::auth::tenant::cookies;
+use crate::auth::tenant::{cookies, may_hold_credential};
 use crate::config::{CredentialSource, OperationSettings, Policy};
 
 /// The headers that clients send by themselves, apart from those that no policy can compare.
@@ -72,7 +72,7 @@ pub(crate) fn unread<'h>(
 
     // Most cookies mean nothing, but if none is listed, the session's may be misnamed.
     let sources = policy.auth_options.delegated_sources();
-    let is_listed = |name: &[u8]| sources.iter().any(|source| source.reads_cookie(name));
+    let is_listed = |name: &[u8]| may_hold_credential(sources, name);
     if headers.contains_key(COOKIE) && !cookies(headers).any(|(name, _)| is_listed(name)) {
         unread.push("cookie");
     }

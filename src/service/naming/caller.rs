@@ -48,9 +48,12 @@ impl Caller<'_> {
 
     /// The caller, given the identity of the credential that it presented.
     fn through(&self, own: &Identity, route: &RouteMatch<'_>) -> Result<Identified, Problem> {
+        if let Self::Client { head, .. } = self {
+            return Ok(Identified::client(own, route, &head.headers));
+        }
         let is_application_user = matches!(self, Self::Application { .. } | Self::Selected(_));
         let Self::Application { user, .. } = self else {
-            return Ok(Identified { identity: own.clone(), is_application_user });
+            return Ok(Identified { identity: own.clone(), is_application_user, pieces: None });
         };
         // An application never acts for another tenant, even if the operation names one.
         let callers = &route.settings.callers;
@@ -64,7 +67,7 @@ impl Caller<'_> {
             }
         };
         let identity = Identity { tenant: own.tenant.clone(), credential: credential.into() };
-        Ok(Identified { identity, is_application_user })
+        Ok(Identified { identity, is_application_user, pieces: None })
     }
 
     /// The caller's identities for `route`, an operation of the active policy or of its former

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use http::{HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use protocol::internal::RequestDigest;
 use protocol::{Fingerprint, RecordName, Scope};
 
 use super::call::Call;
 use super::key::{client_key, header_key};
-use crate::auth::tenant::Identity;
+use crate::auth::tenant::{Identity, unnamed_pieces};
 use crate::config::{OperationSettings, Policy, RouteMatch};
 use crate::problem::Problem;
-use crate::service::claim_input::{ClaimContent, HttpRequest};
+use crate::service::claim_input::{Binding, ClaimContent, HttpRequest};
 use crate::service::record_key::RecordKey;
 
 /// What an entry point knows about a request.
@@ -28,6 +29,8 @@ pub(crate) struct Identified {
     pub(crate) identity: Identity,
     /// Whether `caller:NAME` is a user of middleware, who never shares keys.
     pub(crate) is_application_user: bool,
+    /// The digest of the cookie pieces that the identity leaves out.
+    pub(crate) pieces: Option<[u8; 32]>,
 }
 
 /// A request's record under one naming.
@@ -39,6 +42,8 @@ pub(crate) struct NamedRecord {
     pub(crate) identity: Identity,
     /// Whether the fingerprint covers the credential, because unverified callers share the name.
     pub(crate) is_bound: bool,
+    /// The digest of the cookie pieces that the fingerprint covers, whether or not it `is_bound`.
+    pub(crate) pieces: Option<[u8; 32]>,
     /// `None` for a call, whose caller does the work itself.
     pub(crate) upstream_key: Option<ForwardedKey>,
 }
@@ -124,6 +129,12 @@ impl Subject {
 }
 
 impl Identified {
+    /// A client of the gateway, whose request has these headers.
+    pub(super) fn client(identity: &Identity, route: &RouteMatch<'_>, headers: &HeaderMap) -> Self {
+        let pieces = unnamed_pieces(headers, route, &identity.credential);
+        Self { identity: identity.clone(), is_application_user: false, pieces }
+    }
+
     /// The scope of this caller's keys for an operation.
     pub(crate) fn scope(&self, route: &RouteMatch<'_>, sub_account: Vec<String>) -> Scope {
         let Identity { tenant, credential } = &self.identity;
@@ -220,7 +231,7 @@ impl NamedRecord {
         identity: &Identity,
         request: &HttpRequest,
     ) -> Result<Self, Problem> {
-        let caller = Identified { identity: identity.clone(), is_application_user: false };
+        let caller = Identified::client(identity, route, &request.headers);
         let mut request = request.clone();
         request.spell(route);
         Ok(RequestKey::of_request(route, &request)?.record(route, &caller, None))
@@ -237,7 +248,7 @@ impl NamedRecord {
         identity: &Identity,
         request: &HttpRequest,
     ) -> Result<(Self, Scope), Problem> {
-        let caller = Identified { identity: identity.clone(), is_application_user: false };
+        let caller = Identified::client(identity, route, &request.headers);
         let mut request = request.clone();
         request.spell(route);
         let scope = caller.scope(route, request.sub_account(route.settings)?);
@@ -249,6 +260,7 @@ impl NamedRecord {
             name,
             operation: route.unnamed_operation(),
             is_bound: route.binding(&caller.identity.credential).is_some(),
+            pieces: caller.pieces,
             identity: caller.identity.clone(),
             upstream_key: None,
         }
@@ -263,8 +275,17 @@ impl NamedRecord {
         record
     }
 
-    /// The credential that the fingerprint is bound to.
-    pub(crate) fn binding(&self) -> Option<&str> {
-        self.is_bound.then_some(&*self.identity.credential)
+    /// The caller that the fingerprint is bound to.
+    pub(crate) fn binding(&self) -> Option<Binding> {
+        let credential = &self.identity.credential;
+        match &self.pieces {
+            Some(pieces) => Some(Binding::to_pieces(credential, pieces, self.is_bound)),
+            None => self.is_bound.then(|| Binding::to_credential(credential)),
+        }
+    }
+
+    /// Whether this record has a binding, and a stored request has the same.
+    pub(crate) fn is_bound_like(&self, stored: &RequestDigest) -> bool {
+        self.binding().is_some_and(|binding| binding.is_of(stored))
     }
 }

@@ -13,7 +13,7 @@ use crate::auth::tenant::unauthenticated;
 use crate::config::{Mode, Route, sub_account_of};
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
-use crate::service::claim_input::{HttpRequest, is_bound_to};
+use crate::service::claim_input::HttpRequest;
 use crate::service::details::{Details, is_exact};
 
 /// The outer error fails the request. The inner one is the active policy's rejection, which stands
@@ -134,7 +134,7 @@ impl Search<'_> {
         let name = self.name_in(&found.record, set.as_deref());
         let stored = self.store.under_policy(&found.policy).read(&name, self.deadline).await?;
         let stored = stored.record.as_ref().and_then(Record::occupant);
-        Ok(stored.is_some_and(|it| !is_bound_to(&it.print, &found.record.identity.credential)))
+        Ok(stored.is_some_and(|it| !found.record.is_bound_like(&it.print)))
     }
 
     /// Whether the record's own policy would have kept its callers apart, had it known the spelling

@@ -12,9 +12,9 @@ use protocol::RecordName;
 use protocol::internal::record::{Generation, State};
 
 use crate::config::Policy;
-use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, ROTATING_CREDENTIAL};
+use crate::config::policy::reserved::ROTATING_CREDENTIAL;
 use crate::config::reconcile::tenants_with_strangers;
-use crate::service::claim_input::is_bound_to;
+use crate::service::claim_input::is_from_anyone;
 
 /// Whether `generation` is a held one that a stranger may have started.
 pub(crate) fn is_sender_unproven(
@@ -26,7 +26,7 @@ pub(crate) fn is_sender_unproven(
     let Some(scope) = name.scope().filter(|_| generation.is_held()) else { return false };
 
     // Only the fingerprint shows a guest of middleware, who has the application's tenant.
-    if is_bound_to(&generation.print, ANONYMOUS_CREDENTIAL) {
+    if is_from_anyone(&generation.print) {
         return true;
     }
     if let Some(credential) = &scope.credential {

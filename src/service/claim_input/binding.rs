@@ -1,0 +1,92 @@
+//! Binds a fingerprint to its caller, where several callers share a record's name.
+//!
+//! A bound fingerprint starts with a *tag* of the caller. After a mismatch, the tag shows whether
+//! the request or the caller differs. In the second case the client may be retrying with a new
+//! session, and must not be told that its request has not run. Tags are stored, so they are frozen.
+
+use protocol::internal::RequestDigest;
+use sha2::{Digest, Sha256};
+
+use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
+
+/// The length of a credential's tag.
+const TAG_BYTES: usize = 8;
+
+/// The length of a tag that also covers the pieces of a split cookie.
+const PIECES_TAG_BYTES: usize = 12;
+
+/// Stands for the credential in the tag of every caller whom only pieces tell from others.
+const SPLIT_COOKIE: &str = "split cookie";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Binding {
+    /// Starts with the tag.
+    caller: [u8; 32],
+    tag_bytes: usize,
+}
+
+impl Binding {
+    pub(crate) fn to_credential(credential: &str) -> Self {
+        Self { caller: Sha256::digest(credential).into(), tag_bytes: TAG_BYTES }
+    }
+
+    /// Binds to a credential and to the digest of its cookie's pieces. `is_bound` is whether that
+    /// credential has a binding without them.
+    pub(crate) fn to_pieces(credential: &str, pieces: &[u8; 32], is_bound: bool) -> Self {
+        let caller = Sha256::new_with_prefix(pieces).chain_update(credential).finalize();
+        let mut caller: [u8; 32] = caller.into();
+
+        // The same credential without the pieces must see another caller, also in a process that
+        // knows of no pieces. A request without a binding sees one only in an anonymous tag.
+        let stand_in = if is_bound { SPLIT_COOKIE } else { ANONYMOUS_CREDENTIAL };
+        caller[..TAG_BYTES].copy_from_slice(Self::to_credential(stand_in).tag());
+        Self { caller, tag_bytes: PIECES_TAG_BYTES }
+    }
+
+    /// Turns the digest of a request into that of this caller's request.
+    pub(super) fn apply(&self, digest: &mut [u8; 32]) {
+        *digest = Sha256::digest([self.caller, *digest].as_flattened()).into();
+        digest[..self.tag_bytes].copy_from_slice(self.tag());
+    }
+
+    /// Whether a stored request has this binding.
+    pub(crate) fn is_of(&self, stored: &RequestDigest) -> bool {
+        stored.fingerprint.digest.starts_with(self.tag())
+    }
+
+    fn tag(&self) -> &[u8] {
+        &self.caller[..self.tag_bytes]
+    }
+}
+
+/// Whether a stored request came from a guest, or from a caller whose record name others may have.
+pub(crate) fn is_from_anyone(stored: &RequestDigest) -> bool {
+    [ANONYMOUS_CREDENTIAL, SPLIT_COOKIE].iter().any(|it| Binding::to_credential(it).is_of(stored))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bound_digests_are_pinned() {
+        for (binding, expected) in [
+            (
+                Binding::to_credential("anonymous"),
+                "2f183a4e64493af393b8f6a0568f848ef14bb0175bb0e179b55b9355634c0b02",
+            ),
+            (
+                Binding::to_pieces("anonymous", &[7; 32], true),
+                "af62e32227ee6dee361c9ca346a6b15c04a72c95e1ca237658761956e00d4541",
+            ),
+            (
+                Binding::to_pieces("passthrough:1", &[7; 32], false),
+                "2f183a4e64493af3013c17cc8c7a8e6b13db896386779234290dbba79a079817",
+            ),
+        ] {
+            let mut digest = [1; 32];
+            binding.apply(&mut digest);
+            assert_eq!(digest.map(|byte| format!("{byte:02x}")).concat(), expected);
+        }
+    }
+}
