@@ -2,6 +2,7 @@
 
 pub mod body;
 pub(crate) mod client;
+pub(crate) mod connection_auth;
 pub(crate) mod event_stream;
 pub(crate) mod file_watch;
 pub(crate) mod form;

@@ -513,6 +513,10 @@ impl Driver {
             }
             ExchangeEvent::Unsent { pooled } => UpstreamEvent::Unsent { pooled },
             ExchangeEvent::Broken => UpstreamEvent::Broken,
+            ExchangeEvent::LostOnReuse(server) => {
+                self.job.watch.on_lost_on_reuse(server);
+                UpstreamEvent::Broken
+            }
             ExchangeEvent::Answered(mut upstream_reply) => {
                 let turn = upstream_reply.head.extensions.remove();
                 self.turn = turn.filter(|_| upstream_reply.effect == Effect::Store);

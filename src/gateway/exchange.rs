@@ -18,7 +18,7 @@ use super::headers::{self, Attempt, ForwardedKey, ProtectionHeaders};
 use super::metrics;
 use super::store_policy::StorePolicy;
 use super::streaming_body::StreamingBody;
-use super::upstream::{Connection, Prefixed, Reply, SendError, Upstream};
+use super::upstream::{ClosingServer, Connection, Prefixed, Reply, SendError, Upstream};
 use crate::net::rpc::{RpcProtocol, trailer_frame};
 use crate::net::tls::is_certificate_rejection;
 use crate::protocols::grpc;
@@ -73,6 +73,8 @@ pub(crate) enum ExchangeEvent {
     Answered(Box<UpstreamResponse>),
     /// The request may have been sent, but there is no complete response.
     Broken,
+    /// Like `Broken`, but a reused connection ended before any byte of the response.
+    LostOnReuse(ClosingServer),
 }
 
 /// An upstream response.
@@ -121,7 +123,7 @@ impl ExchangeEvent {
             Self::Ready(_) => "ready",
             Self::Unsent { .. } => "unsent",
             Self::Answered(_) => "answered",
-            Self::Broken => "broken",
+            Self::Broken | Self::LostOnReuse(_) => "broken",
         }
     }
 }
@@ -187,7 +189,9 @@ pub(crate) fn send(
                 None => report.unsent(),
             },
             ExchangeEvent::Unsent { .. } => report.unsent(),
-            ExchangeEvent::Ready(_) | ExchangeEvent::Broken => drop(report),
+            ExchangeEvent::Ready(_) | ExchangeEvent::Broken | ExchangeEvent::LostOnReuse(_) => {
+                drop(report);
+            }
         }
         metrics::upstream(started.elapsed(), progress.label());
         trace::upstream_result(match &progress {
@@ -228,6 +232,10 @@ fn failed_send(error: SendError) -> ExchangeEvent {
             tracing::warn!(%error, "upstream connection lost before the response");
             ExchangeEvent::Broken
         }
+        SendError::LostOnReuse(error, server) => {
+            tracing::warn!(%error, reused = true, "upstream connection lost before the response");
+            ExchangeEvent::LostOnReuse(server)
+        }
     }
 }
 
@@ -244,7 +252,7 @@ pub(crate) async fn read(
         .await
     {
         ExchangeEvent::Answered(responded) => Some(responded),
-        ExchangeEvent::Ready(_) | ExchangeEvent::Unsent { .. } | ExchangeEvent::Broken => None,
+        _ => None,
     }
 }
 

@@ -1,4 +1,6 @@
-//! Proxies unprotected requests. They are streamed in both directions and never sent twice.
+//! Proxies unprotected requests, which are streamed in both directions.
+//!
+//! Only a read that was lost on a reused connection is ever sent twice.
 
 use std::convert::Infallible;
 
@@ -16,7 +18,9 @@ use protocol::policy::Effect;
 
 use super::headers::{self, Caller, STATUS, response_headers};
 use super::shadow::OutcomeReporter;
-use super::upstream::{ConnectError, Protection, Reply, SendError, Source, Upstream};
+use super::upstream::{
+    ConnectError, Protection, Reply, SendError, Source, Upstream, is_repeatable,
+};
 use super::websocket::Handshake;
 use super::{loops, metrics, request};
 use crate::net::idle::IdleTimer;
@@ -139,29 +143,55 @@ async fn respond(
     let mut request =
         request.map(|body| Body::new(body.inspect_frame(move |_| progress.restart())));
     let mut fresh = false;
+    // Once an attempt may have arrived, a later failure must not report that nothing ran.
+    let mut lost = None;
     loop {
         let connection =
             if fresh { upstream.fresh_connection().await } else { upstream.connection().await };
-        let connection = connection.map_err(Failure::Unreachable)?;
+        let connection = match connection {
+            Ok(connection) => connection,
+            Err(error) => return Err(lost.unwrap_or(Failure::Unreachable(error))),
+        };
+        let copy = (connection.is_reused() && is_repeatable(&request)).then(|| copy_of(&request));
         timer.restart();
         let report = upstream.report(&connection);
         let sent = tokio::select! {
             sent = connection.send(upstream, request, None) => sent,
             () = timer.expired() => return Err(Failure::TimedOut),
         };
-        match sent {
-            // The connection was stale and returned the request unsent, so retry once.
-            Err(SendError::Unsent { request: Some(unsent), pooled: true, .. }) if !fresh => {
-                (request, fresh) = (*unsent, true);
-            }
-            Err(SendError::Unsent { source, .. }) => return Err(Failure::Unsent(source)),
-            Err(SendError::Lost(error)) => return Err(Failure::Lost(error)),
-            Ok(response) => {
+
+        // A request gets one more attempt, on a new connection.
+        request = match (sent, copy) {
+            (Ok(response), _) => {
                 report.responded(response.status().as_u16(), Effect::Release);
                 return Ok(response);
             }
-        }
+            (Err(SendError::Unsent { request: Some(unsent), pooled: true, .. }), _) if !fresh => {
+                *unsent
+            }
+            (Err(SendError::Unsent { .. }), Some(copy)) => copy,
+            (Err(SendError::LostOnReuse(error, _)), Some(copy)) => {
+                lost = Some(Failure::Lost(error));
+                copy
+            }
+            (Err(SendError::Unsent { source, .. }), None) => {
+                return Err(lost.unwrap_or(Failure::Unsent(source)));
+            }
+            (Err(SendError::Lost(error) | SendError::LostOnReuse(error, _)), _) => {
+                return Err(Failure::Lost(error));
+            }
+        };
+        fresh = true;
     }
+}
+
+/// Copies a request that has no body.
+fn copy_of(request: &Request<Body>) -> Request<Body> {
+    let mut copy = Request::new(Body::empty());
+    *copy.method_mut() = request.method().clone();
+    *copy.uri_mut() = request.uri().clone();
+    *copy.headers_mut() = request.headers().clone();
+    copy
 }
 
 /// An empty body of unknown length. It stops the server from adding `Content-Length: 0` to a HEAD

@@ -35,6 +35,8 @@ mod released_traits;
 mod scarce_memory;
 mod serving;
 mod shadow;
+mod shared_connections;
+mod split_cookies;
 mod storage_rules;
 mod streams;
 mod sub_accounts;

@@ -7,16 +7,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::PROXY_AUTHORIZATION;
-use http::{Request, Response};
+use http::{Method, Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
 use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::capture_connection;
+use hyper_util::client::legacy::{self, Client};
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use self::proxy::{Connector, ReuseUntil};
 use super::client::error_chain;
+use super::connection_auth::signs_in_connection;
 use super::tls::ClientTls;
 
 /// Below the shortest common server keep-alive timeout, so that reuse rarely races with a close.
@@ -28,6 +30,8 @@ const IDLE_CONNECTIONS_MAX: usize = 32;
 #[derive(Clone, Debug)]
 pub(crate) struct Outbound {
     pool: Pool,
+    /// Gives each request a connection of its own.
+    unpooled: Pool,
     connector: Connector,
 }
 
@@ -54,19 +58,9 @@ impl Outbound {
 
     fn with_proxies(tls: Option<&ClientTls>, proxies: Option<Matcher>) -> Self {
         let connector = Connector::new(tls.is_some(), proxies);
-        let mut builder = Client::builder(TokioExecutor::new());
-        builder
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
-        let pool = match tls {
-            None => Pool::Plain(builder.build(connector.clone())),
-            Some(tls) => Pool::Tls {
-                client: builder.build(HttpsConnector::from((connector.clone(), tls.config()))),
-                _tls: tls.clone(),
-            },
-        };
-        Self { pool, connector }
+        let pool = Pool::new(&connector, tls, IDLE_CONNECTIONS_MAX);
+        let unpooled = Pool::new(&connector, tls, 0);
+        Self { pool, unpooled, connector }
     }
 
     /// Sends a request with an absolute URL and buffers at most `body_max` bytes of response.
@@ -79,25 +73,64 @@ impl Outbound {
         if let Some(credentials) = self.connector.authorization(request.uri()) {
             request.headers_mut().insert(PROXY_AUTHORIZATION, credentials);
         }
-        let connection = capture_connection(&mut request);
-        let response = match &self.pool {
-            Pool::Plain(client) => client.request(request.map(Full::new)),
-            Pool::Tls { client, .. } => client.request(request.map(Full::new)),
-        };
         let exchange = async {
-            let (head, body) = response.await.map_err(|error| error_chain(&error))?.into_parts();
-            // The host's name may have moved, and only a new connection looks it up.
-            if head.extensions.get::<ReuseUntil>().is_some_and(ReuseUntil::has_passed)
-                && let Some(connection) = connection.connection_metadata().as_ref()
-            {
-                connection.poison();
-            }
+            let response = self.request(request).await.map_err(|error| error_chain(&error))?;
+            let (head, body) = response.into_parts();
             let body = Limited::new(body, body_max).collect().await;
             let body = body.map_err(|error| format!("cannot read the response body: {error}"))?;
             Ok(Response::from_parts(head, body.to_bytes()))
         };
         let result = tokio::time::timeout(timeout, exchange).await;
         result.unwrap_or_else(|_| Err(format!("no response within {timeout:?}")))
+    }
+
+    async fn request(&self, request: Request<Bytes>) -> Result<Response<Incoming>, legacy::Error> {
+        // The next request could be another caller's, and would be served as this one.
+        if signs_in_connection(request.headers()) {
+            return self.unpooled.request(request).await;
+        }
+
+        let copy = (request.method() == Method::GET).then(|| request.clone());
+        match (self.pool.request(request).await, copy) {
+            // Some servers close each connection after its response, without notice.
+            (Err(error), Some(copy)) if !error.is_connect() => self.unpooled.request(copy).await,
+            (result, _) => result,
+        }
+    }
+}
+
+impl Pool {
+    fn new(connector: &Connector, tls: Option<&ClientTls>, idle_max: usize) -> Self {
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .pool_max_idle_per_host(idle_max);
+        match tls {
+            None => Self::Plain(builder.build(connector.clone())),
+            Some(tls) => Self::Tls {
+                client: builder.build(HttpsConnector::from((connector.clone(), tls.config()))),
+                _tls: tls.clone(),
+            },
+        }
+    }
+
+    async fn request(
+        &self,
+        mut request: Request<Bytes>,
+    ) -> Result<Response<Incoming>, legacy::Error> {
+        let connection = capture_connection(&mut request);
+        let response = match self {
+            Self::Plain(client) => client.request(request.map(Full::new)).await?,
+            Self::Tls { client, .. } => client.request(request.map(Full::new)).await?,
+        };
+        // The host's name may have moved, and only a new connection looks it up.
+        if response.extensions().get::<ReuseUntil>().is_some_and(ReuseUntil::has_passed)
+            && let Some(connection) = connection.connection_metadata().as_ref()
+        {
+            connection.poison();
+        }
+        Ok(response)
     }
 }
 

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::gateway::exchange::{ExchangeEvent, UpstreamResponse};
 use crate::gateway::store_policy::StorePolicy;
+use crate::gateway::upstream::ClosingServer;
 use crate::service::advice::{Advisor, Symptom};
 use crate::service::claim_input::ClaimInput;
 
@@ -49,12 +50,22 @@ impl Watch {
                 Effect::Unknown => self.advisor.lost(),
                 Effect::Release => return,
             },
-            ExchangeEvent::Broken => self.advisor.lost(),
+            ExchangeEvent::Broken | ExchangeEvent::LostOnReuse(_) => self.advisor.lost(),
             ExchangeEvent::Ready(_) | ExchangeEvent::Unsent { .. } => return,
         }
         if let Some(sent) = sent {
             self.advisor.ran(claim, sent);
         }
+    }
+
+    /// A crash closes a reused connection too, so this counts only if the server is still up.
+    pub(super) fn on_lost_on_reuse(&self, server: ClosingServer) {
+        let advisor = self.advisor.clone();
+        tokio::spawn(async move {
+            if server.is_still_up().await {
+                advisor.lost_on_reuse();
+            }
+        });
     }
 
     /// `is_streaming` tells whether the client has been reading the response meanwhile.

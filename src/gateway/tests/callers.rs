@@ -12,16 +12,16 @@ use crate::auth::tenant::issuer::{AUDIENCE, ISSUER, Key, claims, jwks, with};
 use crate::auth::tenant::{Tenants, Use};
 use crate::service::backend::Clock;
 
-const ALICE: &str = "authorization: Token alice";
+pub(super) const ALICE: &str = "authorization: Token alice";
 const BOB: &str = "authorization: Token bob";
 const NOBODY: &str = "cookie: theme=dark; sid=";
 
 /// A status, and whether the response is a replay.
-type Outcome = (u16, bool);
-const EXECUTED: Outcome = (201, false);
-const REPLAYED: Outcome = (201, true);
-const UNAUTHENTICATED: Outcome = (401, false);
-const REUSED: Outcome = (422, false);
+pub(super) type Outcome = (u16, bool);
+pub(super) const EXECUTED: Outcome = (201, false);
+pub(super) const REPLAYED: Outcome = (201, true);
+pub(super) const UNAUTHENTICATED: Outcome = (401, false);
+pub(super) const REUSED: Outcome = (422, false);
 const UNAVAILABLE: Outcome = (503, false);
 
 fn reply(status: u16, headers: &str, body: &str) -> Vec<Step> {
@@ -30,33 +30,33 @@ fn reply(status: u16, headers: &str, body: &str) -> Vec<Step> {
     vec![Step::Write(text.into())]
 }
 
-async fn start(policy: &str) -> (Served, Stub) {
+pub(super) async fn start(policy: &str) -> (Served, Stub) {
     let api = Stub::always(reply(201, "", "ok")).await;
     (Served::new(&api, policy).await, api)
 }
 
-async fn post(served: &Served, headers: &str, body: &str) -> Got {
+pub(super) async fn post(served: &Served, headers: &str, body: &str) -> Got {
     served
         .send_request(&format!("POST /orders HTTP/1.1\r\nidempotency-key: k\r\n{headers}"), body)
         .await
 }
 
 /// Sends the same key and body with each set of headers.
-async fn expect(served: &Served, steps: &[(&str, Outcome)]) {
+pub(super) async fn expect(served: &Served, steps: &[(&str, Outcome)]) {
     for (step, (headers, expected)) in steps.iter().enumerate() {
         let got = post(served, headers, r#"{"amount":1}"#).await;
         assert_eq!((got.status(), got.is_replay()), *expected, "step {step}: {headers}");
     }
 }
 
-fn passthrough(credentials: &str) -> String {
+pub(super) fn passthrough(credentials: &str) -> String {
     format!(
         "[auth.passthrough]\ntenant = 'acme'\ncredentials = '{credentials}'\n\
          from = ['header:Authorization', 'cookie:sid']\n"
     )
 }
 
-fn forward(auth: &Stub, more: &str) -> String {
+pub(super) fn forward(auth: &Stub, more: &str) -> String {
     format!(
         "[auth.forward]\nurl = 'http://{}/auth'\ntenant_header = 'X-Org'\n\
          caller_header = 'X-User'\nfrom = ['header:Authorization', 'cookie:sid']\n{more}\n",
@@ -64,7 +64,7 @@ fn forward(auth: &Stub, more: &str) -> String {
     )
 }
 
-fn approve(user: &str) -> Vec<Step> {
+pub(super) fn approve(user: &str) -> Vec<Step> {
     reply(200, &format!("x-org: unlisted\r\nx-user: {user}\r\n"), "")
 }
 

@@ -89,11 +89,9 @@ async fn call_is_replayed_with_its_trailers_and_stored_as_grpc_web() {
 
 #[tokio::test]
 async fn unprocessed_request_is_sent_once_more_and_then_releases_the_key() {
-    for refusal in [
-        Act::Reset(Reason::REFUSED_STREAM),
-        Act::GoAwayBefore(Reason::NO_ERROR),
-        Act::GoAwayBefore(Reason::ENHANCE_YOUR_CALM),
-    ] {
+    for refusal in
+        [Act::GoAwayBefore(Reason::NO_ERROR), Act::GoAwayBefore(Reason::ENHANCE_YOUR_CALM)]
+    {
         let stub = Http2Stub::scripted(&[&[refusal], &[refusal], &[refusal], OK]).await;
         let served =
             Served::before(stub.address, "[defaults]\nmoney = true\nrequired = true").await;
@@ -106,8 +104,9 @@ async fn unprocessed_request_is_sent_once_more_and_then_releases_the_key() {
 
 #[tokio::test]
 async fn failure_after_sending_leaves_the_outcome_unknown() {
-    let scripts: [&[Act]; 11] = [
+    let scripts: [&[Act]; 12] = [
         &[Act::Close],
+        &[Act::Reset(Reason::REFUSED_STREAM)],
         &[Act::Reset(Reason::CANCEL)],
         &[Act::Reset(Reason::NO_ERROR)],
         &[Act::Reset(Reason::INTERNAL_ERROR)],

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::Upstream;
+use super::connection::Connection;
 use super::dial::ConnectError;
-use super::pool::Connection;
 use super::replica::Replica;
 
 /// The times by which one attempt to connect must end.

@@ -11,11 +11,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::backup::Deadlines;
+use super::connection::Connection;
 use super::dial::{ConnectError, race};
 use super::failures::Failures;
 use super::health::Reach;
 use super::health_check;
-use super::pool::{Connection, Pool};
+use super::pool::Pool;
 use super::replica::Replica;
 use super::source::{Protection, Source};
 use super::version::RequestKind;

@@ -192,12 +192,19 @@ impl Sender {
     }
 }
 
-/// A server has not processed a stream that it refuses, or that comes after the last one named in
-/// its GOAWAY (RFC 9113, 8.7). `h2` reports a GOAWAY only to those streams.
+/// A server has not processed a stream that comes after the last one named in its GOAWAY (RFC 9113,
+/// 8.7). `h2` reports a GOAWAY only to those streams.
+///
+/// The RFC promises the same for `REFUSED_STREAM`, but HAProxy sends that code when its own server
+/// dies during a request. It therefore counts like any other reset.
 fn failure(error: h2::Error) -> Failure {
-    let is_refused =
-        error.is_remote() && (error.is_go_away() || error.reason() == Some(Reason::REFUSED_STREAM));
-    let fault = if is_refused { Fault::Refused } else { Fault::Upstream };
+    let fault = if error.is_remote() && error.is_go_away() {
+        Fault::Refused
+    } else if error.is_io() {
+        Fault::Closed
+    } else {
+        Fault::Reset
+    };
     Failure { source: axum::Error::new(error), fault }
 }
 

@@ -8,30 +8,21 @@
 //! upstream that fails certificate verification counts as unreachable.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use axum::body::Body;
-use http::header::{CONNECTION, HOST, TE};
-use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
-use thiserror::Error;
-use tokio::runtime::{self, Handle};
+use http::Version;
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlog::Server;
-use super::free_worker::Probe;
-use super::health::InFlight;
 use super::replica::Replica;
-use super::reply::Reply;
-use super::send_guard::{GuardedSocket, SendGuard};
-use super::sender::{Failure, Fault, Sender};
+use super::send_guard::GuardedSocket;
+use super::sender::Sender;
 use super::version::RequestKind;
-use super::{ConnectError, Upstream};
+use super::{ConnectError, Connection};
 use crate::config::process::upstream::UpstreamTimeouts;
-use crate::gateway::headers::elements;
-use crate::net::listener::Tunnel;
 use crate::net::read_buffers;
 use crate::net::resolver::reuse_deadline;
 use crate::net::tls::Socket;
@@ -78,50 +69,6 @@ struct Idle {
     connection: Connection,
     since: Instant,
     expires: Instant,
-}
-
-/// A connection checked out for one request.
-pub(crate) struct Connection {
-    pub(super) sender: Sender,
-    pub(super) replica: Arc<Replica>,
-    watch: Arc<SendGuard>,
-    /// The runtime that reads and writes its socket.
-    runtime: runtime::Id,
-    /// The server's address, unless a handshake has shown that the server serves the connection.
-    unverified_peer: Option<SocketAddr>,
-    /// The connection before this one in the accept queue, while the request must wait for it.
-    pub(super) probe: Option<Box<Probe>>,
-    /// Whether it has been idle, so that the server may have closed it.
-    pooled: bool,
-    /// How long it may stay idle after the current response.
-    keep_alive: Duration,
-    /// When it stops getting requests, because the replica's name may have moved.
-    reuse_until: Option<Instant>,
-    /// The socket's permit, which a tunnel takes over.
-    socket: Arc<OwnedSemaphorePermit>,
-    /// `None` while the connection is idle.
-    pub(super) checkout: Option<OwnedSemaphorePermit>,
-    /// Present from checkout until the request is sent.
-    pub(super) request: Option<InFlight>,
-}
-
-/// Why a request got no response.
-#[derive(Debug, Error)]
-pub(crate) enum SendError {
-    /// The request was definitely not sent, or the server refused it unprocessed.
-    #[error("the upstream connection failed before the request was sent: {source}")]
-    Unsent {
-        /// The request, if its body is still unread.
-        request: Option<Box<Request<Body>>>,
-        /// Whether a new connection may succeed: this one was reused or refused the request, or
-        /// there are other replicas.
-        pooled: bool,
-        /// The underlying error.
-        source: axum::Error,
-    },
-    /// The request may have been sent.
-    #[error("no response from the upstream: {0}")]
-    Lost(axum::Error),
 }
 
 impl Pool {
@@ -229,7 +176,8 @@ impl Pool {
             Socket::Clear(stream) if version == Version::HTTP_11 => stream.peer_addr().ok(),
             _ => None,
         };
-        let (wire, watch) = GuardedSocket::new(socket, version, self.clock.clone());
+        let (mut wire, watch) = GuardedSocket::new(socket, version, self.clock.clone());
+        let server_close = Some(wire.server_close());
         let socket = Arc::new(permit);
         let window = read_buffers::unread_bytes_max(self.open_sockets());
         let sender =
@@ -247,6 +195,8 @@ impl Pool {
             unverified_peer,
             probe: None,
             pooled: false,
+            server_close,
+            close_watch: None,
             keep_alive: Duration::ZERO,
             reuse_until: reuse_deadline(&replica.host.name),
             socket,
@@ -261,6 +211,9 @@ impl Pool {
         replica: &Arc<Replica>,
         kind: RequestKind,
     ) -> Option<Connection> {
+        if !replica.early_closes.allow_reuse() {
+            return None;
+        }
         let version = replica.versions.choose(kind);
         loop {
             let mut connection = self.take_idle(replica, version)?;
@@ -316,7 +269,7 @@ impl Pool {
         idle.entries.remove(index).map(|idle| idle.connection)
     }
 
-    fn check_in(self: &Arc<Self>, mut connection: Connection) {
+    pub(super) fn check_in(self: &Arc<Self>, mut connection: Connection) {
         // Released only after the connection is in the pool, where the next request finds it.
         let _checkout = connection.checkout.take();
         connection.pooled = true;
@@ -353,131 +306,6 @@ async fn acquire(
 ) -> Result<OwnedSemaphorePermit, ConnectError> {
     let permit = timeout_at(deadline, Arc::clone(permits).acquire_owned()).await;
     permit.ok().and_then(Result::ok).ok_or(ConnectError::Exhausted)
-}
-
-impl Connection {
-    /// Sends a request and waits for the response head. Nothing is sent unless the first byte is
-    /// written before `limit` on the boot clock. The connection returns to the pool once the
-    /// response body is fully read. A 101 response has a [`Tunnel`] extension instead.
-    pub(crate) async fn send(
-        mut self,
-        upstream: &Upstream,
-        mut request: Request<Body>,
-        mut limit: Option<Duration>,
-    ) -> Result<Response<Reply>, SendError> {
-        let in_flight = self.request.take().expect("the connection is checked out");
-        if let (Some(_), Some(limit)) = (&self.probe, &mut limit) {
-            self = match Box::pin(upstream.wait_for_worker(self, limit)).await {
-                Ok(connection) => Self { pooled: true, ..connection },
-                Err(error) => {
-                    let request = Some(Box::new(request));
-                    let source = axum::Error::new(error);
-                    return Err(SendError::Unsent { request, pooled: true, source });
-                }
-            };
-        }
-        let (target, host) = (request.uri().clone(), request.headers().get(HOST).cloned());
-        self.replica.rewrite.request(&mut request);
-        self.watch.arm(limit);
-        if upstream.kind == RequestKind::Grpc {
-            // gRPC servers require it, to detect proxies that drop trailers.
-            request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
-            request.headers_mut().insert(CONNECTION, HeaderValue::from_static("te"));
-        }
-        if limit.is_some() && self.peer_if(Server::Gunicorn).is_some() {
-            self.watch.reset_if_abandoned();
-        }
-        let Failure { source, fault } = match self.sender.send(request).await {
-            Ok(mut response) => {
-                self.watch.on_response();
-                self.replica.backlog.observe(&response);
-                in_flight.succeeded();
-                self.keep_alive = keep_alive(&response).min(upstream.pool.timeouts.idle);
-                self.replica.rewrite.response(response.headers_mut(), host.as_ref());
-                if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-                    let mut tunnel = Tunnel::new(hyper::upgrade::on(&mut response));
-                    tunnel.hold((self.checkout.take(), Arc::clone(&self.socket)));
-                    response.extensions_mut().insert(tunnel);
-                }
-                let connection = (self, upstream.clone());
-                return Ok(response.map(|body| Reply::new(body, connection, limit.is_some())));
-            }
-            Err(failure) => failure,
-        };
-        let is_refused = self.has_wrong_version() || matches!(fault, Fault::Refused);
-        let pooled = is_refused || self.pooled || upstream.can_fail_over();
-        let mut request = match fault {
-            Fault::Returned(request) => Some(request),
-            // The request may have been only buffered, which the send guard can tell.
-            _ if is_refused || !self.watch.touched() => None,
-            Fault::Client => return Err(SendError::Lost(source)),
-            Fault::Upstream | Fault::Refused => {
-                in_flight.failed(&source);
-                return Err(SendError::Lost(source));
-            }
-        };
-        if is_refused || request.is_some() {
-            self.replica.health.closed_idle();
-        }
-        if let Some(request) = &mut request {
-            // Undo the rewrite, because the next replica applies its own.
-            *request.uri_mut() = target;
-            request.headers_mut().remove(HOST);
-            request.headers_mut().extend(host.map(|host| (HOST, host)));
-        }
-        Err(SendError::Unsent { request, pooled, source })
-    }
-
-    /// Whether its replica has responded lately, and has not failed since.
-    pub(crate) fn is_known_up(&self) -> bool {
-        self.replica.health.is_known_up()
-    }
-
-    fn peer_if(&self, server: Server) -> Option<SocketAddr> {
-        self.unverified_peer.filter(|_| self.replica.backlog.server() == server)
-    }
-
-    /// Checks whether an HTTP/2 server has answered HTTP/1.1, which it cannot have executed, and
-    /// remembers that for the next connection.
-    pub(super) fn has_wrong_version(&self) -> bool {
-        let version = self.sender.version();
-        let is_wrong =
-            version == Version::HTTP_11 && self.watch.server_version() == Some(Version::HTTP_2);
-        if is_wrong {
-            tracing::warn!("{}", ConnectError::WrongVersion(version));
-            self.replica.versions.rejected(version);
-        }
-        is_wrong
-    }
-
-    pub(super) fn return_to_pool(mut self, upstream: &Upstream) {
-        self.sender.end_request();
-        let is_wanted = !upstream.can_fail_over() || self.replica.health.is_healthy();
-        if is_wanted && !self.keep_alive.is_zero() && !self.sender.is_closed() {
-            upstream.pool.check_in(self);
-        }
-    }
-}
-
-/// How long the connection can safely stay idle after this response, according to the server.
-fn keep_alive<B>(response: &Response<B>) -> Duration {
-    let headers = response.headers();
-    // After an unhandled exception, uvicorn sends the error, logs it, and closes without notice.
-    // It may run behind any `Server` name, and the application can choose another 5xx.
-    let may_close = response.status() == StatusCode::INTERNAL_SERVER_ERROR
-        || (response.status().is_server_error() && Server::of(response) == Some(Server::Uvicorn));
-    // After an HTTP/1.0 response, hyper would downgrade the next request and omit a body of unknown
-    // length.
-    if response.version() == Version::HTTP_10
-        || (response.version() == Version::HTTP_11 && may_close)
-        || response.status().is_informational()
-        || elements(headers, &CONNECTION).any(|option| option.eq_ignore_ascii_case(b"close"))
-    {
-        return Duration::ZERO;
-    }
-    let seconds = elements(headers, &HeaderName::from_static("keep-alive"))
-        .find_map(|it| str::from_utf8(it.strip_prefix(b"timeout=")?).ok()?.parse().ok());
-    seconds.map_or(Duration::MAX, |seconds| Duration::from_secs(seconds) / 2)
 }
 
 /// Closes expired idle connections until the pool is empty.

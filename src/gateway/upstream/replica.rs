@@ -15,6 +15,7 @@ use tokio_rustls::TlsConnector;
 
 use super::backlog::Backlog;
 use super::dial::{ConnectError, race};
+use super::early_close::EarlyCloses;
 use super::free_worker::ProbePacing;
 use super::health::Health;
 use super::keepalive::enable_probes;
@@ -43,6 +44,7 @@ pub(super) struct Replica {
     pub(super) versions: Versions,
     pub(super) backlog: Backlog,
     pub(super) probes: ProbePacing,
+    pub(super) early_closes: Arc<EarlyCloses>,
 }
 
 impl Replica {
@@ -65,6 +67,7 @@ impl Replica {
             versions: Versions::new(settings.version),
             backlog: Backlog::default(),
             probes: ProbePacing::default(),
+            early_closes: EarlyCloses::new(url.to_string()),
         }
     }
 

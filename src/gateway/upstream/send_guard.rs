@@ -15,6 +15,7 @@ use http::Version;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::oneshot;
 
 use super::frames::{OutgoingFrames, server_version};
 use crate::net::read_buffers;
@@ -35,6 +36,7 @@ pub(super) struct GuardedSocket {
     watch: Arc<SendGuard>,
     /// Present for HTTP/2, where a request begins only with the frame that opens its stream.
     frames: Option<OutgoingFrames>,
+    on_server_close: Option<oneshot::Sender<()>>,
 }
 
 /// The send state of the current request, shared by a [`GuardedSocket`] and the sender.
@@ -70,7 +72,21 @@ impl GuardedSocket {
             resets: AtomicBool::new(false),
         });
         let frames = (version == Version::HTTP_2).then(OutgoingFrames::new);
-        (Self { socket, watch: watch.clone(), frames }, watch)
+        (Self { socket, watch: watch.clone(), frames, on_server_close: None }, watch)
+    }
+
+    /// Resolves once a read has found the end of the connection, and fails if it is dropped first.
+    pub(super) fn server_close(&mut self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        self.on_server_close = Some(sender);
+        receiver
+    }
+
+    fn report_server_close(&mut self) {
+        if let Some(sender) = self.on_server_close.take() {
+            // Nobody listens once the connection has been reused.
+            let _ = sender.send(());
+        }
     }
 
     fn tcp(&self) -> SockRef<'_> {
@@ -155,6 +171,11 @@ impl SendGuard {
         self.touched.load(Ordering::Acquire)
     }
 
+    /// Whether any byte of an HTTP/1.1 response has arrived.
+    pub(super) fn has_received(&self) -> bool {
+        self.unanswered.load(Ordering::Relaxed) > 0
+    }
+
     pub(super) fn server_version(&self) -> Option<Version> {
         self.greeting.get().copied().flatten()
     }
@@ -189,11 +210,14 @@ impl AsyncRead for GuardedSocket {
         let read = read_buffers::poll_read(&mut self.socket, cx, buffer);
         // hyper reads immediately before it takes a request, and returns the request on an error.
         if read.is_pending() && !self.watch.touched() && self.is_closed() {
+            self.report_server_close();
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
-        ready!(read)?;
+        ready!(read).inspect_err(|_| self.report_server_close())?;
         let bytes = &buffer.filled()[before..];
-        if !bytes.is_empty() {
+        if bytes.is_empty() {
+            self.report_server_close();
+        } else {
             self.after_read()?;
             self.watch.greeting.get_or_init(|| server_version(bytes));
         }

@@ -40,8 +40,10 @@ pub(super) enum Fault {
     Refused,
     /// The request body failed.
     Client,
-    /// The connection or stream failed.
-    Upstream,
+    /// The connection failed.
+    Closed,
+    /// The stream failed.
+    Reset,
 }
 
 impl Sender {
@@ -117,7 +119,7 @@ impl Sender {
         let fault = match (unsent, &error) {
             (Some(request), _) => Fault::Returned(request),
             (None, Http1Error::Hyper(error)) if error.is_user() => Fault::Client,
-            (None, _) => Fault::Upstream,
+            (None, _) => Fault::Closed,
         };
         Err(Failure { source: axum::Error::new(error), fault })
     }

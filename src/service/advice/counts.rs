@@ -40,6 +40,9 @@ pub(crate) struct Counts {
     /// The attempts that ended without an outcome.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) unknown: u64,
+    /// Those among them whose reused connection was closed by a server that stayed up.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) lost_on_reuse: u64,
     /// The executions of a key and request that had already run under another credential.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) repeated: u64,
@@ -147,6 +150,7 @@ impl Counts {
         add(&mut self.unprotected, other.unprotected);
         add(&mut self.turned_away, other.turned_away);
         add(&mut self.unknown, other.unknown);
+        add(&mut self.lost_on_reuse, other.lost_on_reuse);
         add(&mut self.repeated, other.repeated);
         add(&mut self.late_releases, other.late_releases);
         self.last_seen = self.last_seen.max(other.last_seen);

@@ -42,9 +42,14 @@ const REPEATED: &str = "Unless two callers chose the same key, a retry had a new
     Use credentials = \"rotating\", or JWTs or forward auth if such retries need their replay.";
 const REFUSED: &str = "These clients got oncegate's error in place of the API's response. \
     docs/reference/errors.md explains each code.";
-const UNKNOWN_OUTCOME: &str = "The API crashed, timed out or sent an error that may follow an \
-    effect. Such a key stays blocked unless \"on_unknown\" or a reconciler recovers it, and \
-    `oncegate records list` says who acts next.";
+const UNKNOWN_OUTCOME: &str = "The API crashed, timed out, closed the connection or sent an error \
+    that may follow an effect. Such a key stays blocked unless \"on_unknown\" or a reconciler \
+    recovers it, and `oncegate records list` says who acts next.";
+const LOST_ON_REUSE: &str = "The API closed a connection that had served an earlier request, and \
+    kept running. Servers do that when work fails after its response, such as a background task. \
+    Does the API's log show such a failure, and no worker that died? If so, restart each gateway \
+    with upstream_idle_timeout = \"0s\", and from then on drain each server before you stop it. \
+    See docs/guides/upstreams.md#reused-connections.";
 const REPLAYED_ERROR: &str = "Retries get this error until their keys expire, even once its cause \
     is gone. Is it a 4xx that the route sends only when nothing ran? If so, set store = \
     { \"STATUS\" = \"release\" } in its [[operation]]. A 5xx may follow an effect, so let the API \
@@ -104,6 +109,10 @@ pub(super) fn of(
     if counts.unknown > 0 && !has(|settings| settings.resume.is_some()) {
         let seen = format!("{} of {} executions had no outcome", counts.unknown, counts.executions);
         add("unknown-outcome", seen, UNKNOWN_OUTCOME);
+        if counts.lost_on_reuse > 0 {
+            let seen = "a request was lost on a reused connection";
+            add("lost-on-reuse", format!("{seen} ({})", counts.lost_on_reuse), LOST_ON_REUSE);
+        }
     }
     if let Some(errors) = replayed_errors(counts) {
         add("replayed-error", format!("retries got {errors}"), REPLAYED_ERROR);

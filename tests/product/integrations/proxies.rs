@@ -22,12 +22,13 @@ fn documented(language: &str) -> &'static str {
     GUIDE.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0
 }
 
-fn nginx(address: SocketAddr, api: SocketAddr, closed: SocketAddr) -> String {
+fn nginx(block: &str, address: SocketAddr, api: SocketAddr, closed: SocketAddr) -> String {
     format!(
-        "pid pid; events {{}}\nhttp {{\n{}\nserver {{ listen {address};\n\
+        "pid pid; events {{}}\nhttp {{\n{block}\nserver {{ listen {address};\n\
          location / {{ proxy_pass http://{api}; }}\n\
-         location /down {{ proxy_pass http://{closed}; }} }} }}\n",
-        documented("nginx")
+         location /down {{ proxy_pass http://{closed}; }}\n\
+         location /custom {{ proxy_pass http://{closed}; error_page 502 @sorry; }}\n\
+         location @sorry {{ return 502 sorry; }} }} }}\n"
     )
 }
 
@@ -100,7 +101,7 @@ fn traefik(address: SocketAddr, api: SocketAddr, closed: SocketAddr) -> Vec<Stri
 async fn start_proxy(kind: Kind, api: SocketAddr) -> Proxy {
     let closed = Node::reserve().api;
     kind.start(|address| match kind {
-        Kind::Nginx => vec![nginx(address, api, closed)],
+        Kind::Nginx => vec![nginx(documented("nginx"), address, api, closed)],
         Kind::Haproxy => vec![haproxy(address, api, closed)],
         Kind::Envoy => vec![envoy(address, api, closed)],
         Kind::Caddy => vec![caddy(address, api, closed)],
@@ -146,7 +147,9 @@ fn real_proxy_tells_unsent_from_lost(kind: Kind, unsent: &[(&str, u16)]) {
             assert_released(&cluster, path, *status).await;
         }
         assert_blocked(&cluster, &upstream, "/notes?drop=after", "{}").await;
-        assert_blocked(&cluster, &upstream, "/orders?status=503", "{}").await;
+        for status in [502, 503, 504] {
+            assert_blocked(&cluster, &upstream, &format!("/orders?status={status}"), "{}").await;
+        }
         // Go's HTTP client resends a keyed request without a body if a reused connection fails.
         assert_eq!(post(&cluster, &Order::new(&fresh_key())).await.status, 201);
         assert_blocked(&cluster, &upstream, "/orders?drop=after", "").await;
@@ -156,7 +159,68 @@ fn real_proxy_tells_unsent_from_lost(kind: Kind, unsent: &[(&str, u16)]) {
 #[test]
 #[ignore = "needs nginx"]
 fn nginx_releases_a_payment_only_if_it_never_connected() {
-    real_proxy_tells_unsent_from_lost(Kind::Nginx, &[("/down", 502)]);
+    real_proxy_tells_unsent_from_lost(Kind::Nginx, &[("/down", 502), ("/custom", 502)]);
+}
+
+#[test]
+#[ignore = "needs nginx"]
+fn nginx_with_the_block_of_0_11_0_releases_a_payment_only_with_its_own_page() {
+    const BLOCK: &str = r#"map "$status $upstream_bytes_sent" $oncegate_proxy_status {
+            "~^50[24] 0(, 0)*$" "nginx; error=connection_refused";
+        }
+        add_header Proxy-Status $oncegate_proxy_status always;"#;
+    run(async {
+        let upstream = Upstream::start().await;
+        let closed = Node::reserve().api;
+        let proxy = Kind::Nginx.start(|it| vec![nginx(BLOCK, it, upstream.address, closed)]).await;
+        let cluster = Setup::single(policy(&["a"], MONEY), proxy.address).start().await;
+        assert_released(&cluster, "/down", 502).await;
+        for status in [502, 504] {
+            assert_blocked(&cluster, &upstream, &format!("/orders?status={status}"), "{}").await;
+        }
+    });
+}
+
+/// HAProxy refuses the stream of a request whose server closes without a response.
+async fn haproxy_with_http2(api: SocketAddr) -> Proxy {
+    let closed = Node::reserve().api;
+    // It tells the versions apart by the first bytes, but `httpclose` would add a GOAWAY.
+    Kind::Haproxy.start(|it| vec![haproxy(it, api, closed).replace("option httpclose", "")]).await
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn stream_that_haproxy_refuses_after_the_effect_is_not_resent() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let proxy = haproxy_with_http2(upstream.address).await;
+        let mut setup = Setup::single(policy(&["a"], MONEY), proxy.address);
+        setup.gateway = "upstream_protocol = 'http2'\nanswers_from = 'proxy'\n".to_owned();
+        let cluster = setup.start().await;
+        assert_blocked(&cluster, &upstream, "/orders?drop=after", "{}").await;
+
+        let keyless = send(cluster.gateway(0), Method::POST, "/orders?drop=after", &[], "{}");
+        assert_eq!(keyless.await.unwrap().json()["executed"], "unknown");
+        assert_eq!(upstream.executions(""), 1);
+        assert_released(&cluster, "/down", 503).await;
+    });
+}
+
+#[test]
+#[ignore = "needs Envoy and HAProxy"]
+fn refused_stream_that_envoy_reports_does_not_release_a_payment() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let inner = haproxy_with_http2(upstream.address).await;
+        let with_http2 = r#""http2_protocol_options":{},"load_assignment""#;
+        let outer = Kind::Envoy.start(|address| {
+            let text = envoy(address, inner.address, Node::reserve().api);
+            vec![text.replace(r#""load_assignment""#, with_http2)]
+        });
+        let outer = outer.await;
+        let cluster = Setup::single(policy(&["a"], MONEY), outer.address).start().await;
+        assert_blocked(&cluster, &upstream, "/orders?drop=after", "{}").await;
+    });
 }
 
 #[test]

@@ -1,13 +1,16 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use http::Uri;
+use axum::body::Body;
+use http::{Request, Uri};
 use http_body_util::BodyExt;
 use tokio::net::TcpListener;
+use tokio::runtime;
 use tokio::time::timeout;
 
 use super::*;
 use crate::config::process::upstream::UpstreamSettings;
 use crate::gateway::tests::stub::{Step, Stub, TIMEOUT};
+use crate::gateway::upstream::{SendError, Upstream};
 use crate::net::resolver::Host;
 use crate::net::resolver::tests::{point_at, scripted};
 
@@ -101,7 +104,7 @@ async fn no_resend_on_dead_keepalive() {
     let stub = Stub::scripted([responded.clone(), vec![Step::Close], responded]).await;
     let upstream = upstream(&stub);
     exchange(&upstream).await.unwrap();
-    assert!(matches!(exchange(&upstream).await, Err(SendError::Lost(_))));
+    assert!(matches!(exchange(&upstream).await, Err(SendError::LostOnReuse(..))));
     assert_eq!(stub.seen().len(), 2, "the second request came once");
     assert_eq!(stub.connections(), 1);
 }
@@ -258,4 +261,74 @@ async fn traffic_follows_a_moved_name_and_outlasts_a_failed_lookup() {
     }
     assert_eq!((old.connections(), old.seen().len()), (1, 2));
     assert_eq!((new.connections(), new.seen().len()), (2, 2));
+}
+
+#[tokio::test]
+async fn reuse_stops_after_several_early_closes_and_resumes_with_an_open_connection() {
+    let close = Arc::new(tokio::sync::Notify::new());
+    let closing = vec![Step::Write(OK.into()), Step::Wait(close.clone()), Step::Close];
+    let scripts = vec![closing; 5].into_iter().chain([vec![Step::Write(OK.into())]]);
+    let stub = Stub::scripted(scripts).await;
+    let upstream = upstream(&stub);
+    let closes = Arc::clone(&upstream.replicas[0].early_closes);
+    for closed in 1..=5 {
+        exchange(&upstream).await.unwrap();
+        assert_eq!(upstream.idle() > 0, closed <= 3, "{closed}");
+        close.notify_one();
+        stub.closed(closed).await;
+        while closed == 3 && closes.allow_reuse() {
+            tokio::task::yield_now().await;
+        }
+        upstream.pool.close_idle(&upstream.replicas[0]);
+    }
+
+    exchange(&upstream).await.unwrap();
+    stub.closed(6).await;
+    for _ in 0..3 {
+        exchange(&upstream).await.unwrap();
+    }
+    assert_eq!((stub.connections(), stub.seen().len()), (7, 9));
+}
+
+#[tokio::test]
+async fn announced_closes_and_those_after_a_second_response_keep_reuse() {
+    let announced = OK.replace("content-length", "connection: close\r\ncontent-length");
+    let [open, last] = [vec![Step::Write(OK.into())], vec![Step::Write(OK.into()), Step::Close]];
+    for scripts in [vec![vec![Step::Write(announced.into()), Step::Close]], vec![open, last]] {
+        let stub = Stub::scripted(scripts.iter().cycle().take(20).cloned()).await;
+        let upstream = upstream(&stub);
+        for closed in 1..=6 {
+            for _ in &scripts {
+                exchange(&upstream).await.unwrap();
+            }
+            stub.closed(closed).await;
+            assert!(upstream.replicas[0].early_closes.allow_reuse());
+        }
+        assert_eq!(stub.connections(), 6);
+    }
+}
+
+#[tokio::test]
+async fn only_a_lost_write_counts_against_the_server() {
+    for (method, is_healthy) in [("GET", true), ("HEAD", true), ("POST", false)] {
+        let stub = Stub::scripted([vec![Step::Write(OK.into())], vec![Step::Close]]).await;
+        let upstream = upstream(&stub);
+        exchange(&upstream).await.unwrap();
+        let request = Request::builder().method(method).body(Body::empty()).unwrap();
+        let sent = upstream.connection().await.unwrap().send(&upstream, request, None).await;
+        assert!(matches!(sent, Err(SendError::LostOnReuse(..))), "{method}");
+        assert_eq!(upstream.replicas[0].health.is_healthy(), is_healthy, "{method}");
+    }
+}
+
+#[tokio::test]
+async fn server_that_closed_a_reused_connection_is_up_unless_it_has_crashed() {
+    let stub = Stub::scripted([vec![Step::Write(OK.into())], vec![Step::Close]]).await;
+    let upstream = upstream(&stub);
+    exchange(&upstream).await.unwrap();
+    let Err(SendError::LostOnReuse(_, server)) = exchange(&upstream).await else { panic!() };
+    assert!(server.is_still_up().await);
+    assert_eq!(stub.seen().len(), 2);
+    drop(stub);
+    assert!(!server.is_still_up().await);
 }

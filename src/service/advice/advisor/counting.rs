@@ -105,6 +105,11 @@ impl Advisor {
         });
     }
 
+    /// A [lost](Self::lost) attempt had a reused connection, whose server has not gone down.
+    pub(crate) fn lost_on_reuse(&self) {
+        self.count(|counts| counts.lost_on_reuse += 1);
+    }
+
     /// A response has freed its key, after the API `took` this long.
     pub(crate) fn released(&self, head: &response::Parts, body: Option<&[u8]>, took: Duration) {
         let status = head.status.as_u16();

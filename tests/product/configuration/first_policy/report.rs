@@ -301,6 +301,26 @@ fn late_503_stands_out_until_the_route_is_cured() {
 }
 
 #[test]
+fn request_lost_on_a_reused_connection_is_told_from_one_lost_on_a_new_one() {
+    run(async {
+        let api = Upstream::start().await;
+        let mut setup = Setup::single(with_admin(&first_policy("")), api.address);
+        setup.gateway = "upstream_idle_timeout = '60s'\n".to_owned();
+        let cluster = setup.start().await;
+        post(&cluster, "/new?drop=after", "first", &[LIVE]).await;
+        post(&cluster, "/fine", "second", &[LIVE]).await;
+        post(&cluster, "/reused?drop=before", "third", &[LIVE]).await;
+
+        let expected = [
+            "POST /new: refused, unknown-outcome",
+            "POST /reused: refused, unknown-outcome, lost-on-reuse",
+        ];
+        until("both stand out", async || attention(&report(&cluster).await) == expected).await;
+        assert!(report(&cluster).await.to_string().contains("upstream_idle_timeout"));
+    });
+}
+
+#[test]
 fn late_503_of_middleware_stands_out_after_a_renewal() {
     run(async {
         let api = Upstream::start().await;

@@ -1,0 +1,114 @@
+//! Callers whose session cookie `sid` comes in pieces.
+
+use super::callers::{
+    ALICE, EXECUTED, REPLAYED, REUSED, UNAUTHENTICATED, approve, expect, forward, passthrough,
+    post, start,
+};
+use super::client::Served;
+use super::stub::Stub;
+
+const GUESTS: &str = "[[operation]]\nmatch = 'POST /orders'\ntenant = 'guests'\n";
+
+fn counted(user: &str) -> String {
+    format!("cookie: sid=chunks-2; sidC1=claims; sidC2={user}")
+}
+
+fn numbered(user: &str) -> String {
+    format!("cookie: sid.0=claims; sid.1={user}")
+}
+
+async fn record_name(policy: &str, headers: &str) -> protocol::RecordName {
+    let (served, _api) = start(policy).await;
+    expect(&served, &[(headers, EXECUTED)]).await;
+    served.backend.name().unwrap()
+}
+
+/// The request may be a retry with a renewed session, so it must not be reported as not executed.
+async fn assert_other_caller(served: &Served, headers: &str) {
+    let got = post(served, headers, r#"{"amount":1}"#).await;
+    let expected = Some("key-reused; retryable=?0; executed=unknown");
+    assert_eq!(got.one("idempotency-problem"), expected, "{headers}");
+}
+
+#[tokio::test]
+async fn users_with_the_same_marker_do_not_get_each_others_responses() {
+    for mode in ["rotating", "mixed", "stable"] {
+        let (served, api) = start(&passthrough(mode)).await;
+        let stale = counted("alice") + "; sidC3=old; theme=dark";
+        expect(&served, &[(&counted("alice"), EXECUTED), (&stale, REPLAYED)]).await;
+        assert_other_caller(&served, &counted("bob")).await;
+        assert_other_caller(&served, "cookie: sid=chunks-2").await;
+        assert_eq!(api.seen().len(), 1, "{mode}");
+
+        let changed = post(&served, &counted("alice"), r#"{"amount":2}"#).await;
+        assert!(changed.one("idempotency-problem").unwrap().ends_with("executed=no"), "{mode}");
+    }
+}
+
+#[tokio::test]
+async fn pieces_alone_are_a_credential() {
+    for (mode, of_bob) in [("rotating", REUSED), ("mixed", REUSED), ("stable", EXECUTED)] {
+        let (served, _api) = start(&passthrough(mode)).await;
+        let [alice, bob] = ["alice", "bob"].map(numbered);
+        expect(&served, &[(&alice, EXECUTED), (&bob, of_bob), (&alice, REPLAYED)]).await;
+        expect(&served, &[("cookie: sid.1=alice; sidC1=alice", UNAUTHENTICATED)]).await;
+    }
+}
+
+#[tokio::test]
+async fn numbered_cookie_beside_a_whole_one_is_ignored() {
+    let (served, _api) = start(&passthrough("rotating")).await;
+    let steps = [("cookie: sid=1; sid.0=a", EXECUTED), ("cookie: sid=1; sidC1=b", REPLAYED)];
+    expect(&served, &steps).await;
+}
+
+#[tokio::test]
+async fn pieces_do_not_rename_the_record_of_a_request_that_is_accepted_without_them() {
+    let endpoint = Stub::always(approve("alice")).await;
+    let beside_token = format!("{ALICE}\r\n{}", numbered("alice"));
+    for (policy, with_pieces, without) in [
+        (passthrough("stable"), counted("alice"), "cookie: sid=chunks-2"),
+        (passthrough("stable"), beside_token.clone(), ALICE),
+        (passthrough("rotating"), beside_token, ALICE),
+        (passthrough("stable") + GUESTS, numbered("alice"), "cookie: theme=dark"),
+        (forward(&endpoint, GUESTS), numbered("alice"), "cookie: theme=dark"),
+    ] {
+        assert_eq!(record_name(&policy, &with_pieces).await, record_name(&policy, without).await);
+        for (first, second) in [(&*with_pieces, without), (without, &*with_pieces)] {
+            let (served, _api) = start(&policy).await;
+            expect(&served, &[(first, EXECUTED), (first, REPLAYED)]).await;
+            assert_other_caller(&served, second).await;
+            assert_other_caller(&served, &with_pieces.replace("=alice", "=bob")).await;
+        }
+    }
+    assert!(endpoint.seen().is_empty());
+}
+
+#[tokio::test]
+async fn pieces_are_ignored_where_a_whole_cookie_is() {
+    let api_key = format!("authorization: Bearer {}", super::API_KEY);
+    let webhook = format!("{GUESTS}profile = 'webhook'\nheaders = ['Idempotency-Key']");
+    for (policy, header) in [
+        (passthrough("mixed"), ALICE),
+        (passthrough("rotating"), &api_key),
+        (passthrough("rotating") + &webhook, ALICE),
+    ] {
+        let (served, _api) = start(&policy).await;
+        let [first, second] = [counted("a"), numbered("b")].map(|it| format!("{header}\r\n{it}"));
+        expect(&served, &[(&first, EXECUTED), (&second, REPLAYED), (header, REPLAYED)]).await;
+    }
+}
+
+#[tokio::test]
+async fn forward_auth_sends_the_pieces_and_caches_by_them() {
+    for cookie in [counted, numbered] {
+        let endpoint = Stub::scripted([approve("alice"), approve("bob")]).await;
+        let (served, _api) = start(&forward(&endpoint, "cache = '5m'\ntimeout = '30s'")).await;
+        let [alice, bob] = ["alice", "bob"].map(|user| cookie(user) + "; theme=dark");
+        expect(&served, &[(&alice, EXECUTED), (&bob, EXECUTED), (&alice, REPLAYED)]).await;
+
+        let sent = endpoint.seen();
+        let sent = sent.iter().map(|it| format!("cookie: {}", it.one("cookie").unwrap()));
+        assert_eq!(Vec::from_iter(sent), ["alice", "bob"].map(cookie));
+    }
+}
