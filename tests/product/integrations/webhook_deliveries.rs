@@ -90,6 +90,12 @@ fn distinct_deliveries_of_one_event_each_reach_the_handler() {
                 let path = format!("/webhooks/stripe{query}");
                 assert_eq!(deliver(gateway, &path, &[], &event, 200).await, expected, "{path}");
             }
+            for app in ["1", "2"] {
+                let headers = [("x-github-delivery", "1"), ("x-github-hook-id", app)];
+                let event = format!(r#"{{"installation":{{"id":{app}}}}}"#);
+                let seen = deliver(gateway, "/webhooks/github", &headers, &event, 200).await;
+                assert_eq!(seen, expected, "{app}");
+            }
             for id in ["subscription-1", "subscription-2"] {
                 let headers = [("x-shopify-event-id", "1"), ("x-shopify-webhook-id", id)];
                 let seen = deliver(gateway, "/webhooks/shopify", &headers, "{}", 200).await;
