@@ -5,6 +5,7 @@
 #
 # usage: scripts/programs.sh [BINARY [PYTEST_ARGUMENT...]]     (default: target/debug/oncegate)
 # Environment: ONCEGATE_TOOLS is the installation directory [.oncegate/tools].
+#              ONCEGATE_PREVIOUS is the previous release's binary, for the tests of an upgrade.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
 ONCEGATE_BINARY=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
