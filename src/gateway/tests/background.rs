@@ -64,30 +64,54 @@ async fn resend(name: &str, settings: &str, wanted: impl Fn(&Record) -> bool) ->
     let served = serve(&stub, &operation(name)).await;
     assert!(is_promised(&served).await);
 
+    run_background(&served, &(operation(name) + settings), wanted).await;
+    stub
+}
+
+async fn run_background(served: &Served, operations: &str, wanted: impl Fn(&Record) -> bool) {
     let has_pause = |record: &Record| {
         record.generation().unwrap().stored.iter().any(|stored| stored.retry_at.is_some())
     };
     served.backend.until_record(has_pause).await;
     steer(&served.backend, Steering::Resume);
 
-    let policy = Arc::new(policy(&(operation(name) + settings)));
+    let policy = Arc::new(policy(operations));
     let shared = served.gateway.under(Arc::clone(&policy), Tenants::new(&policy)).shared;
     let (_sender, active) =
         watch::channel(Some((Gateway { shared, backend: Default::default() }, 1)));
     let (_stopper, stop) = shutdown::channel();
     tokio::spawn(background::run(active, stop));
     served.backend.until_record(wanted).await;
-    stub
+}
+
+fn is_done(record: &Record) -> bool {
+    matches!(record.generation().unwrap().state, State::Done { .. })
 }
 
 #[tokio::test]
 async fn stored_request_is_finished_without_its_client() {
-    let is_done =
-        |record: &Record| matches!(record.generation().unwrap().state, State::Done { .. });
     let sent = resend("finished", "", is_done).await.seen();
     assert_eq!(sent.len(), 2);
     assert_eq!(sent[1].body, b"card");
     assert_eq!(sent[1].one("idempotency-key"), sent[0].one("idempotency-key"));
+}
+
+#[tokio::test]
+async fn stored_request_is_finished_whether_or_not_its_claim_compared_cookie_pieces() {
+    let policy = |name: &str, from: &str| {
+        let auth = "[auth.passthrough]\ntenant = 'acme'\ncredentials = 'rotating'";
+        format!("{auth}\nfrom = ['cookie:{from}']\n{}tenant = 'acme'\n", operation(name))
+    };
+    for (name, first_from) in [("compared", "sid"), ("uncompared", "other")] {
+        let responses = [response(503, "incomplete"), response(201, "complete")];
+        let stub = Stub::scripted(responses.map(|response| vec![response])).await;
+        let served = serve(&stub, &policy(name, first_from)).await;
+        let head = "POST /orders HTTP/1.1\r\nidempotency-key: k\r\ncookie: sid.0=a; sid.1=b";
+        served.send_request(head, "card").await;
+
+        run_background(&served, &policy(name, "sid"), is_done).await;
+        assert_eq!(stub.seen().len(), 2, "{name}");
+    }
 }
 
 #[tokio::test]

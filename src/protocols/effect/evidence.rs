@@ -128,9 +128,10 @@ fn proxy_status(reply: &Reply<'_>) -> Option<Evidence> {
     errors.map(evidence).max()
 }
 
-/// Whether a member of `Proxy-Status` lacks the `bytes-received=0` of the guide's nginx block. Users
-/// may have a block that checks only `$upstream_bytes_sent`. nginx sets that variable late, so such
-/// a block also marks a 502 or a 504 that the handler has sent.
+/// Whether a member of `Proxy-Status` lacks the `bytes-received=0` of the guide's nginx block.
+///
+/// Users may have a block that checks only `$upstream_bytes_sent`. nginx sets that variable late,
+/// so such a block also marks a 502 or a 504 that the handler has sent.
 fn is_weak_nginx_report(member: &str) -> bool {
     member.split(';').map(str::trim).eq(["nginx", "error=connection_refused"])
 }
