@@ -35,12 +35,13 @@ use super::token::{TOKEN_BYTES_MAX, TokenError, is_subject};
 use crate::config::policy::reserved::{
     ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, TRUSTED_CREDENTIAL,
 };
-use crate::config::{AuthOptions, Callers, CredentialSource, Policy, TrustedHeader, is_name};
+use crate::config::{AuthOptions, Callers, Policy, TrustedHeader, is_name};
 use crate::net::listener::Client;
 use crate::problem::{Code, NO_CREDENTIAL, Problem};
 
 mod cookie_pieces;
 mod credentials;
+mod delegated;
 mod former;
 mod forward;
 mod jwks_file;
@@ -246,25 +247,6 @@ impl Tenants {
         let tenant = callers.tenant.clone().ok_or_else(|| self.unlisted_credential(headers))?;
         self.require_complete()?;
         Ok(Identity { tenant, credential: ANONYMOUS_CREDENTIAL.into() })
-    }
-
-    /// The credentials that passthrough or forward auth identifies the caller by.
-    ///
-    /// The pieces of a cookie do not keep a request from being a guest's. Its live keys are in the
-    /// guests' tenant, and would run again in another.
-    fn delegated<'a>(
-        &self,
-        headers: &'a HeaderMap,
-        sources: &'a [CredentialSource],
-        callers: &Callers,
-    ) -> Option<Credentials<'a>> {
-        let may_be_guest = || callers.tenant.is_some() && !self.has_credential_header(headers);
-        Credentials::find(headers, sources).filter(|it| !(it.are_only_pieces() && may_be_guest()))
-    }
-
-    fn has_credential_header(&self, headers: &HeaderMap) -> bool {
-        headers.contains_key(AUTHORIZATION)
-            || headers.contains_key(self.shared.options.api_key_header())
     }
 
     /// Whether `caller` was named by a token or an auth endpoint, and a fresh token would be too.

@@ -70,7 +70,10 @@ impl Search<'_> {
     /// cannot be computed or looked up.
     pub(crate) async fn locate(&self, subject: Subject) -> Result<Located, Problem> {
         let route = route(self.policy, &subject, self.is_admin());
-        let caller = route.and_then(|it| self.caller.identify(&it));
+        let caller = match route {
+            Ok(route) => self.caller.identify_fully(&route).await,
+            Err(problem) => Err(problem),
+        };
         let (current, keys, subject) = self.read(caller, subject).await;
         let has_one_set = |it: &NamedRecord| self.policy.sets.draining(it.name.home()).is_empty();
         if self.policy.former.is_empty() && current.as_ref().map_or(true, has_one_set) {

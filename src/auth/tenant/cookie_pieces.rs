@@ -92,7 +92,7 @@ fn pieces_of<'a>(name: &[u8], headers: &'a HeaderMap) -> Option<Vec<Cookie<'a>>>
 }
 
 /// The number of pieces and their separator, if this cookie has only a marker.
-fn marker(pair: &[u8]) -> Option<(usize, &'static str)> {
+pub(super) fn marker(pair: &[u8]) -> Option<(usize, &'static str)> {
     let value = pair.splitn(2, |byte| *byte == b'=').nth(1)?.trim_ascii();
     COUNTED
         .into_iter()

@@ -44,6 +44,21 @@ impl<'a> Credentials<'a> {
         self.listed.is_empty()
     }
 
+    /// The listed credentials alone, if they come beside pieces and may name a caller by themselves.
+    pub(super) fn beside_pieces(&self) -> Option<Self> {
+        let is_marker = |(name, value): &(&str, &[u8])| {
+            *name == COOKIE.as_str() && cookie_pieces::marker(value).is_some()
+        };
+        let has_pieces = self.pieces.as_ref().is_some_and(|pieces| !pieces.is_empty());
+        (has_pieces && !self.listed.iter().all(is_marker))
+            .then(|| Self { listed: self.listed.clone(), pieces: None })
+    }
+
+    pub(super) fn pieces_digest(&self) -> Option<[u8; 32]> {
+        // No pair contains the separator.
+        Some(Sha256::digest(self.pieces.as_ref()?.join(&b';')).into())
+    }
+
     /// The header name and the value of each credential and each piece.
     pub(super) fn all(&self) -> impl Iterator<Item = (&'a str, &'a [u8])> {
         let pieces = self.pieces.iter().flatten().map(|pair| ("cookie", *pair));
@@ -84,20 +99,17 @@ pub(crate) fn unnamed_pieces(
     route: &RouteMatch<'_>,
     credential: &str,
 ) -> Option<[u8; 32]> {
-    if !route.is_unverified(credential) {
+    if !headers.contains_key(COOKIE) || !route.is_unverified(credential) {
         return None;
     }
     let auth = route.auth();
-    let pieces = cookie_pieces::unlisted(headers, auth.delegated_sources())?;
-    if route.caller_kind(credential) != CallerKind::Anonymous {
-        let found = Credentials::find(headers, auth.delegated_sources())?;
-        let ignores_cookies = auth.rotation() == Some(Rotation::Mixed) && found.header_count() > 0;
-        if ignores_cookies || found.are_only_pieces() {
-            return None;
-        }
+    let found = Credentials::find(headers, auth.delegated_sources())?;
+    let is_guest = route.caller_kind(credential) == CallerKind::Anonymous;
+    let ignores_cookies = auth.rotation() == Some(Rotation::Mixed) && found.header_count() > 0;
+    if ignores_cookies || (found.are_only_pieces() && !is_guest) {
+        return None;
     }
-    // No pair contains the separator.
-    Some(Sha256::digest(pieces.join(&b';')).into())
+    found.pieces_digest()
 }
 
 /// The name and the whole `name=value` pair of each cookie that has a value.

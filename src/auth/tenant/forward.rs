@@ -68,6 +68,13 @@ enum Transport {
     Upstream(Uri, OnceLock<Arc<dyn AuthUpstream>>),
 }
 
+/// Whether the client gets the endpoint's refusal, or the gateway has another call to make.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Refusal {
+    IsReported,
+    IsExpected,
+}
+
 impl Forwarder {
     pub(super) fn new(settings: &ForwardAuth) -> Self {
         let transport = match &settings.target {
@@ -99,16 +106,64 @@ impl Forwarder {
     /// Drops the cached approval of a request, so that [`Self::verify`] calls the endpoint.
     pub(super) fn forget(&self, head: &Parts) {
         let credentials = Credentials::find(&head.headers, &self.settings.from);
-        if let Some(Ok(headers)) = credentials.map(|credentials| subrequest(head, &credentials)) {
-            self.approved.remove(&cache_key(&headers));
+        let without_pieces = credentials.as_ref().and_then(Credentials::beside_pieces);
+        for credentials in credentials.iter().chain(&without_pieces) {
+            if let Ok(headers) = subrequest(head, credentials) {
+                self.approved.remove(&cache_key(&headers));
+            }
         }
     }
 
     /// Identifies the caller. The problem is retryable unless the endpoint has refused it.
+    ///
+    /// Suppose that a request has a basket's cookie beside the pieces of a session, and that the
+    /// endpoint accepts the basket alone. Its live keys may then be in the basket's name, and would
+    /// run again in the user's. So the caller without the pieces comes first.
     pub(super) async fn verify(
         &self,
         head: &Parts,
         credentials: &Credentials<'_>,
+    ) -> Result<Identity, Problem> {
+        if let Some(without_pieces) = credentials.beside_pieces()
+            && let Some(identity) = self.caller_of(head, &without_pieces).await?
+        {
+            return Ok(identity);
+        }
+        self.ask(head, credentials, Refusal::IsReported).await
+    }
+
+    /// The digest of the request's cookie pieces, if the endpoint names `caller` only without them.
+    /// Other users may then have the same name.
+    pub(super) async fn unnamed_pieces(
+        &self,
+        head: &Parts,
+        caller: &Identity,
+    ) -> Result<Option<[u8; 32]>, Problem> {
+        let credentials = Credentials::find(&head.headers, &self.settings.from);
+        let Some(credentials) = credentials.filter(|it| it.beside_pieces().is_some()) else {
+            return Ok(None);
+        };
+        let with_pieces = Box::pin(self.caller_of(head, &credentials)).await?;
+        Ok(credentials.pieces_digest().filter(|_| with_pieces.as_ref() != Some(caller)))
+    }
+
+    /// The caller, if the endpoint names one. Fails unless the endpoint has given an answer.
+    async fn caller_of(
+        &self,
+        head: &Parts,
+        credentials: &Credentials<'_>,
+    ) -> Result<Option<Identity>, Problem> {
+        match self.ask(head, credentials, Refusal::IsExpected).await {
+            Err(problem) if problem.code().retryable() => Err(problem),
+            answer => Ok(answer.ok()),
+        }
+    }
+
+    async fn ask(
+        &self,
+        head: &Parts,
+        credentials: &Credentials<'_>,
+        refusal: Refusal,
     ) -> Result<Identity, Problem> {
         let headers = subrequest(head, credentials)
             .map_err(|_| unauthenticated("the credential is not a valid header value"))?;
@@ -120,7 +175,15 @@ impl Forwarder {
         let verdict = match timeout(self.settings.timeout, self.call(head, headers)).await {
             Ok(Ok(response)) => {
                 self.report_renewed_cookie(&response);
-                Verdict::of(&response, &self.settings, self.is_former)
+                let verdict = Verdict::of(&response, &self.settings, self.is_former);
+                // A login page is how many endpoints refuse a caller.
+                let names_nobody =
+                    matches!(verdict, Verdict::Nobody(_)) || response.status().is_redirection();
+                if refusal == Refusal::IsExpected && names_nobody {
+                    Verdict::Denied
+                } else {
+                    verdict
+                }
             }
             Ok(Err(error)) => Verdict::Failed(error),
             Err(_) => Verdict::Failed("the call timed out".to_owned()),

@@ -24,7 +24,7 @@ pub(super) const UNAUTHENTICATED: Outcome = (401, false);
 pub(super) const REUSED: Outcome = (422, false);
 const UNAVAILABLE: Outcome = (503, false);
 
-fn reply(status: u16, headers: &str, body: &str) -> Vec<Step> {
+pub(super) fn reply(status: u16, headers: &str, body: &str) -> Vec<Step> {
     let length = body.len();
     let text = format!("HTTP/1.1 {status} X\r\n{headers}content-length: {length}\r\n\r\n{body}");
     vec![Step::Write(text.into())]

@@ -2,7 +2,7 @@
 
 use super::callers::{
     ALICE, EXECUTED, REPLAYED, REUSED, UNAUTHENTICATED, approve, expect, forward, passthrough,
-    post, start,
+    post, reply, start,
 };
 use super::client::Served;
 use super::stub::Stub;
@@ -110,5 +110,33 @@ async fn forward_auth_sends_the_pieces_and_caches_by_them() {
         let sent = endpoint.seen();
         let sent = sent.iter().map(|it| format!("cookie: {}", it.one("cookie").unwrap()));
         assert_eq!(Vec::from_iter(sent), ["alice", "bob"].map(cookie));
+    }
+}
+
+#[tokio::test]
+async fn forward_auth_keeps_the_name_that_a_credential_beside_the_pieces_gives() {
+    let policy = |endpoint: &Stub| forward(endpoint, "cache = '5m'\ntimeout = '30s'");
+    let [alice, bob] = ["alice", "bob"].map(|user| format!("{ALICE}\r\n{}", numbered(user)));
+
+    // The token is shared, and only the session names a user.
+    let endpoint = Stub::scripted(["staff", "alice", "bob", "staff"].map(approve)).await;
+    let (served, _api) = start(&policy(&endpoint)).await;
+    expect(&served, &[(&alice, EXECUTED), (&alice, REPLAYED)]).await;
+    assert_other_caller(&served, &bob).await;
+    assert_eq!(served.backend.name().unwrap(), record_name(&policy(&endpoint), ALICE).await);
+
+    // The token names the same user as the session, so that may change.
+    let endpoint = Stub::always(approve("alice")).await;
+    let (served, _api) = start(&policy(&endpoint)).await;
+    expect(&served, &[(ALICE, EXECUTED), (&alice, REPLAYED), (&bob, REPLAYED)]).await;
+}
+
+#[tokio::test]
+async fn forward_auth_turns_to_the_pieces_after_a_refusal_but_not_after_a_failure() {
+    let request = format!("{ALICE}\r\n{}", counted("alice"));
+    for (status, expected) in [(401, EXECUTED), (302, EXECUTED), (500, (503, false))] {
+        let endpoint = Stub::scripted([reply(status, "", ""), approve("alice")]).await;
+        let (served, _api) = start(&forward(&endpoint, "cache = '5m'\ntimeout = '30s'")).await;
+        expect(&served, &[(&request, expected)]).await;
     }
 }

@@ -69,6 +69,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn guests_and_callers_with_compared_pieces_may_be_anyone() {
+        for (binding, expected) in [
+            (Binding::to_credential("passthrough:1"), false),
+            (Binding::to_credential("anonymous"), true),
+            (Binding::to_pieces("anonymous", &[7; 32], true), true),
+            (Binding::to_pieces("passthrough:1", &[7; 32], false), true),
+        ] {
+            let mut stored = RequestDigest::from(protocol::Fingerprint::UNKNOWN);
+            binding.apply(&mut stored.fingerprint.digest);
+            assert_eq!(is_from_anyone(&stored), expected, "{binding:?}");
+        }
+    }
+
+    #[test]
     fn bound_digests_are_pinned() {
         for (binding, expected) in [
             (

@@ -46,6 +46,28 @@ impl Caller<'_> {
         }
     }
 
+    /// Like [`Self::identify`], for the name and the binding of a record.
+    pub(super) async fn identify_fully(
+        &self,
+        route: &RouteMatch<'_>,
+    ) -> Result<Identified, Problem> {
+        self.with_forwarded_pieces(None, self.identify(route)?).await
+    }
+
+    /// Adds the cookie pieces that only the auth endpoint of former policy `index`, or of the
+    /// active one, shows to be missing from the caller's name.
+    async fn with_forwarded_pieces(
+        &self,
+        index: Option<usize>,
+        mut caller: Identified,
+    ) -> Result<Identified, Problem> {
+        if let Self::Client { head, tenants, .. } = self {
+            let pieces = tenants.former(index).unforwarded_pieces(head, &caller.identity).await?;
+            caller.pieces = caller.pieces.or(pieces);
+        }
+        Ok(caller)
+    }
+
     /// The caller, given the identity of the credential that it presented.
     fn through(&self, own: &Identity, route: &RouteMatch<'_>) -> Result<Identified, Problem> {
         if let Self::Client { head, .. } = self {
@@ -107,7 +129,10 @@ impl Caller<'_> {
                 }
                 (_, owner) => owner.and_then(|owner| self.through(&owner, route).ok()),
             };
-            identities.extend(caller.map(|caller| FormerIdentity { caller, end, is_revoked }));
+            if let Some(caller) = caller {
+                let caller = self.with_forwarded_pieces(index, caller).await?;
+                identities.push(FormerIdentity { caller, end, is_revoked });
+            }
         }
         Ok(identities)
     }

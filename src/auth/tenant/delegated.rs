@@ -1,0 +1,46 @@
+//! Which of a request's credentials name its caller under passthrough and forward auth.
+
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+
+use super::{Credentials, Identity, Tenants};
+use crate::config::policy::reserved::CALLER_PREFIX;
+use crate::config::{Callers, CredentialSource};
+use crate::net::listener::Client;
+use crate::problem::Problem;
+
+impl Tenants {
+    /// The credentials that passthrough or forward auth identifies the caller by.
+    ///
+    /// The pieces of a cookie do not keep a request from being a guest's. Its live keys are in the
+    /// guests' tenant, and would run again in another.
+    pub(super) fn delegated<'a>(
+        &self,
+        headers: &'a HeaderMap,
+        sources: &'a [CredentialSource],
+        callers: &Callers,
+    ) -> Option<Credentials<'a>> {
+        let may_be_guest = || callers.tenant.is_some() && !self.has_credential_header(headers);
+        Credentials::find(headers, sources).filter(|it| !(it.are_only_pieces() && may_be_guest()))
+    }
+
+    pub(super) fn has_credential_header(&self, headers: &HeaderMap) -> bool {
+        headers.contains_key(AUTHORIZATION)
+            || headers.contains_key(self.shared.options.api_key_header())
+    }
+
+    /// The digest of the cookie pieces that forward auth has left out when it named `caller`.
+    pub(crate) async fn unforwarded_pieces(
+        &self,
+        head: &Parts,
+        caller: &Identity,
+    ) -> Result<Option<[u8; 32]>, Problem> {
+        let Some(forwarder) = &self.shared.forwarder else { return Ok(None) };
+        let by_proxy = || self.trusted(&head.headers, Client::names_in(&head.extensions));
+        if !caller.credential.starts_with(CALLER_PREFIX) || !matches!(by_proxy(), Ok(None)) {
+            return Ok(None);
+        }
+        forwarder.unnamed_pieces(head, caller).await
+    }
+}
