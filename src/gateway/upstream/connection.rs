@@ -175,7 +175,7 @@ impl Connection {
             watch.abort();
         }
         if self.is_reused() {
-            self.replica.early_closes.stayed_open();
+            self.replica.early_closes.served_again();
         }
     }
 
@@ -216,10 +216,10 @@ impl Connection {
             if !closes.allow_reuse() {
                 // It gets no further request, and only shows whether the server has changed.
                 self.checkout = None;
-                closes.watch(server_close, self);
+                closes.watch(server_close, self.keep_alive, self);
                 return;
             }
-            self.close_watch = Some(closes.watch(server_close, ()));
+            self.close_watch = Some(closes.watch(server_close, self.keep_alive, ()));
         }
 
         let is_wanted = !upstream.can_fail_over() || self.replica.health.is_healthy();

@@ -14,7 +14,10 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-/// How many connections in a row must close early. A restart or a failed handler closes fewer.
+use crate::telemetry::log_limit::LogLimit;
+
+/// How many connections in a row must close early. A restart can do that too, which costs only the
+/// reuse during one watch.
 const IN_A_ROW: u32 = 3;
 
 /// A connection that is still open this long after its response counts as kept alive. It is below
@@ -26,11 +29,12 @@ pub(super) struct EarlyCloses {
     /// The replica's URL, for the log.
     replica: String,
     in_a_row: AtomicU32,
+    log: LogLimit,
 }
 
 impl EarlyCloses {
     pub(super) fn new(replica: String) -> Arc<Self> {
-        Arc::new(Self { replica, in_a_row: AtomicU32::new(0) })
+        Arc::new(Self { replica, in_a_row: AtomicU32::new(0), log: LogLimit::new() })
     }
 
     pub(super) fn allow_reuse(&self) -> bool {
@@ -39,14 +43,16 @@ impl EarlyCloses {
 
     /// Watches a connection whose first response has just ended, and keeps `held` meanwhile.
     /// `server_close` fails if the gateway closes first, which shows nothing about the server.
+    /// Neither does a close after `keep_alive`, when the gateway would no longer have used it.
     pub(super) fn watch(
         self: &Arc<Self>,
         server_close: oneshot::Receiver<()>,
+        keep_alive: Duration,
         held: impl Send + 'static,
     ) -> AbortHandle {
         let closes = Arc::clone(self);
         let task = tokio::spawn(async move {
-            match timeout(WATCH_TIME, server_close).await {
+            match timeout(WATCH_TIME.min(keep_alive), server_close).await {
                 Ok(Ok(())) => closes.closed_early(),
                 Ok(Err(_)) => {}
                 Err(_) => closes.stayed_open(),
@@ -56,22 +62,64 @@ impl EarlyCloses {
         task.abort_handle()
     }
 
-    /// A connection has outlasted its watch, or has served another request.
-    pub(super) fn stayed_open(&self) {
+    /// A connection has served a second request.
+    pub(super) fn served_again(&self) {
         // Every reused connection comes here, so the common case writes no shared memory.
-        if self.in_a_row.load(Relaxed) > 0 && self.in_a_row.swap(0, Relaxed) == IN_A_ROW {
-            tracing::info!(replica = self.replica, "upstream keeps connections open; reusing them");
+        if self.in_a_row.load(Relaxed) > 0 {
+            self.in_a_row.store(0, Relaxed);
         }
+    }
+
+    /// The server may only have been slow to close. If reuse resumes, one early close ends it.
+    fn stayed_open(&self) {
+        let count = if self.allow_reuse() { 0 } else { IN_A_ROW - 1 };
+        self.in_a_row.store(count, Relaxed);
     }
 
     fn closed_early(&self) {
         let count = |before| (before < IN_A_ROW).then_some(before + 1);
-        if self.in_a_row.fetch_update(Relaxed, Relaxed, count) == Ok(IN_A_ROW - 1) {
+        if self.in_a_row.fetch_update(Relaxed, Relaxed, count) == Ok(IN_A_ROW - 1)
+            && self.log.allows()
+        {
             tracing::warn!(
                 replica = self.replica,
-                "upstream closes connections without notice, so each request now gets a new one; \
-                 see docs/guides/upstreams.md#reused-connections"
+                "upstream closes connections without notice, so each request gets a new one until \
+                 one stays open; see docs/guides/upstreams.md#reused-connections"
             );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// Watches a connection that the server closes after `closes_ms`.
+    async fn watch(closes: &Arc<EarlyCloses>, closes_ms: u64, keep_alive_ms: u64) -> bool {
+        let (close, server_close) = oneshot::channel();
+        closes.watch(server_close, Duration::from_millis(keep_alive_ms), ());
+        sleep(Duration::from_millis(closes_ms)).await;
+        let _ = close.send(());
+        sleep(WATCH_TIME).await;
+        closes.allow_reuse()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_closes_in_a_row_stop_reuse_and_one_slow_close_does_not_clear_them() {
+        let closes = EarlyCloses::new(String::new());
+        let steps = [(1, true), (1, true), (700, true), (1, true), (1, true), (1, false)];
+        for (closes_ms, allows_reuse) in steps.into_iter().chain([(700, true), (1, false)]) {
+            assert_eq!(watch(&closes, closes_ms, 1500).await, allows_reuse);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_timeout_beyond_that_of_the_gateway_is_no_early_close() {
+        let closes = EarlyCloses::new(String::new());
+        for _ in 0..2 * IN_A_ROW {
+            assert!(watch(&closes, 400, 250).await);
         }
     }
 }

@@ -144,7 +144,8 @@ fn is_nginx_page(reply: &Reply<'_>) -> bool {
     };
     let is_default = reply.text.starts_with("<html>") && reply.text.contains(heading);
     // A bridge from gRPC to JSON keeps the handler's `grpc-status`.
-    let is_bridged = reply.header("content-type") == Some("application/json");
+    let is_bridged =
+        reply.header("content-type").is_some_and(|it| it.starts_with("application/json"));
     is_default || (reply.has("grpc-status") && !is_bridged)
 }
 

@@ -46,10 +46,11 @@ const UNKNOWN_OUTCOME: &str = "The API crashed, timed out, closed the connection
     that may follow an effect. Such a key stays blocked unless \"on_unknown\" or a reconciler \
     recovers it, and `oncegate records list` says who acts next.";
 const LOST_ON_REUSE: &str = "The API closed a connection that had served an earlier request, and \
-    kept running. Servers do that when work fails after its response, such as a background task. \
-    Does the API's log show such a failure, and no worker that died? If so, restart each gateway \
-    with upstream_idle_timeout = \"0s\", and from then on drain each server before you stop it. \
-    See docs/guides/upstreams.md#reused-connections.";
+    kept listening. Servers do that when work fails after its response, such as a background \
+    task, but also when a handler panics or a worker dies. Does the API's log show work that \
+    failed after its response? If so, catch its errors. Or restart each gateway with \
+    upstream_idle_timeout = \"0s\", and from then on drain each server before you stop it. See \
+    docs/guides/upstreams.md#reused-connections.";
 const REPLAYED_ERROR: &str = "Retries get this error until their keys expire, even once its cause \
     is gone. Is it a 4xx that the route sends only when nothing ran? If so, set store = \
     { \"STATUS\" = \"release\" } in its [[operation]]. A 5xx may follow an effect, so let the API \
