@@ -44,7 +44,7 @@ impl<'a> Credentials<'a> {
         self.listed.is_empty()
     }
 
-    /// The listed credentials alone, if they come beside pieces and may name a caller by themselves.
+    /// The listed credentials alone, if they come beside pieces and may name a caller.
     pub(super) fn beside_pieces(&self) -> Option<Self> {
         let is_marker = |(name, value): &(&str, &[u8])| {
             *name == COOKIE.as_str() && cookie_pieces::marker(value).is_some()

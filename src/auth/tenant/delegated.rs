@@ -8,7 +8,6 @@ use super::{Credentials, Identity, Tenants};
 use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{Callers, CredentialSource};
 use crate::net::listener::Client;
-use crate::problem::Problem;
 
 impl Tenants {
     /// The credentials that passthrough or forward auth identifies the caller by.
@@ -35,11 +34,11 @@ impl Tenants {
         &self,
         head: &Parts,
         caller: &Identity,
-    ) -> Result<Option<[u8; 32]>, Problem> {
-        let Some(forwarder) = &self.shared.forwarder else { return Ok(None) };
+    ) -> Option<[u8; 32]> {
+        let forwarder = self.shared.forwarder.as_ref()?;
         let by_proxy = || self.trusted(&head.headers, Client::names_in(&head.extensions));
         if !caller.credential.starts_with(CALLER_PREFIX) || !matches!(by_proxy(), Ok(None)) {
-            return Ok(None);
+            return None;
         }
         forwarder.unnamed_pieces(head, caller).await
     }

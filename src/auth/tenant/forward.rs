@@ -60,6 +60,7 @@ pub(super) struct Forwarder {
     failure_log: LogLimit,
     refusal_log: LogLimit,
     cookie_log: LogLimit,
+    pieces_log: LogLimit,
 }
 
 enum Transport {
@@ -90,6 +91,7 @@ impl Forwarder {
             failure_log: LogLimit::new(),
             refusal_log: LogLimit::new(),
             cookie_log: LogLimit::new(),
+            pieces_log: LogLimit::new(),
         }
     }
 
@@ -132,19 +134,22 @@ impl Forwarder {
         self.ask(head, credentials, Refusal::IsReported).await
     }
 
-    /// The digest of the request's cookie pieces, if the endpoint names `caller` only without them.
-    /// Other users may then have the same name.
-    pub(super) async fn unnamed_pieces(
-        &self,
-        head: &Parts,
-        caller: &Identity,
-    ) -> Result<Option<[u8; 32]>, Problem> {
-        let credentials = Credentials::find(&head.headers, &self.settings.from);
-        let Some(credentials) = credentials.filter(|it| it.beside_pieces().is_some()) else {
-            return Ok(None);
-        };
-        let with_pieces = Box::pin(self.caller_of(head, &credentials)).await?;
-        Ok(credentials.pieces_digest().filter(|_| with_pieces.as_ref() != Some(caller)))
+    /// The digest of the request's cookie pieces, unless the endpoint names `caller` with them too.
+    /// Other users may otherwise have the same name.
+    pub(super) async fn unnamed_pieces(&self, head: &Parts, caller: &Identity) -> Option<[u8; 32]> {
+        let credentials = Credentials::find(&head.headers, &self.settings.from)?;
+        credentials.beside_pieces()?;
+        match Box::pin(self.caller_of(head, &credentials)).await {
+            Ok(Some(user)) if user == *caller => return None,
+            Ok(Some(_)) if !self.is_former && self.pieces_log.allows() => tracing::warn!(
+                target: POLICY_ADVICE,
+                "the [auth.forward] endpoint names another caller with the pieces of a split \
+                 cookie than without them, so a retry can run again; list each piece in \"from\" \
+                 (docs/guides/authentication.md#large-cookies)"
+            ),
+            _ => {}
+        }
+        credentials.pieces_digest()
     }
 
     /// The caller, if the endpoint names one. Fails unless the endpoint has given an answer.

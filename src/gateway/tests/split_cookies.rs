@@ -125,6 +125,11 @@ async fn forward_auth_keeps_the_name_that_a_credential_beside_the_pieces_gives()
     assert_other_caller(&served, &bob).await;
     assert_eq!(served.backend.name().unwrap(), record_name(&policy(&endpoint), ALICE).await);
 
+    // The endpoint cannot read the session, which then proves nothing.
+    let endpoint = Stub::scripted([approve("staff"), reply(431, "", "")]).await;
+    let (served, _api) = start(&policy(&endpoint)).await;
+    expect(&served, &[(&alice, EXECUTED), (&alice, REPLAYED), (&bob, REUSED)]).await;
+
     // The token names the same user as the session, so that may change.
     let endpoint = Stub::always(approve("alice")).await;
     let (served, _api) = start(&policy(&endpoint)).await;

@@ -200,6 +200,11 @@ fn key(run: &DryRun<'_>, value: Option<&str>) -> String {
 fn sharing(run: &DryRun<'_>) -> String {
     let (route, credential) = (&run.route, &*run.caller.credential);
     match (route.caller_kind(credential), route.key_space(credential)) {
+        _ if run.record.as_ref().is_some_and(|record| record.pieces.is_some()) => format!(
+            "Only these pieces of a split cookie get the response. Other or renewed ones get {} \
+             for the same key.",
+            error(route.settings, Problem::reused(Vec::new()))
+        ),
         (CallerKind::Anonymous, _) => {
             "Any anonymous caller who sends the same key and request gets the response.".to_owned()
         }
