@@ -8,6 +8,7 @@ pub(crate) mod lookup_secrets;
 pub(crate) mod passthrough_auth;
 pub(crate) mod rotation;
 pub(crate) mod second_approval;
+pub(crate) mod split_cookies;
 pub(crate) mod sso;
 pub(crate) mod tenant_admins;
 pub(crate) mod tls;

@@ -165,6 +165,17 @@ mod tests {
     }
 
     #[test]
+    fn name_alone_shows_which_cookies_may_hold_a_credential() {
+        let sources = [CredentialSource::Cookie("sid".into())];
+        for name in ["sid", "sidC2", "sid.1", "sid_chunk_1"] {
+            assert!(may_hold_credential(&sources, name.as_bytes()), "{name}");
+        }
+        for name in ["theme", "sid.sig", "sid1", "xsid.0"] {
+            assert!(!may_hold_credential(&sources, name.as_bytes()), "{name}");
+        }
+    }
+
+    #[test]
     fn pieces_that_the_policy_lists_are_left_out() {
         let listed = ["sid", "sidC1", "sidC2"];
         assert_eq!(pieces(&listed, "sid=chunks-2; sidC1=a; sidC2=b"), None);

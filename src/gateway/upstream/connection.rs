@@ -99,7 +99,8 @@ impl Connection {
                 }
             };
         }
-        let (target, host) = (request.uri().clone(), request.headers().get(HOST).cloned());
+        let target = request.uri().clone();
+        let host = request.headers().get(HOST).cloned();
         let is_repeatable = is_repeatable(&request);
         // The next request could be another caller's, and would be served as this one.
         let idle_max = match signs_in_connection(request.headers()) {

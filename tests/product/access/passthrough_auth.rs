@@ -42,7 +42,7 @@ pub(crate) async fn post(
     }
 }
 
-async fn operate(cluster: &Cluster, path: &str, body: &Value) -> HttpResponse {
+pub(super) async fn operate(cluster: &Cluster, path: &str, body: &Value) -> HttpResponse {
     let path = format!("/v1/admin/{path}");
     send(cluster.api(0), Method::POST, &path, OPS, body.to_string()).await.unwrap()
 }

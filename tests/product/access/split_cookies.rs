@@ -1,0 +1,100 @@
+//! Split session cookies together with encryption, restores, imports and policy changes.
+
+use std::fs;
+use std::net::SocketAddr;
+
+use http::Method;
+use serde_json::json;
+
+use super::encryption::{ENCRYPTION, write_keys};
+use super::passthrough_auth::{operate, passthrough, post};
+use crate::configuration::namings::apply;
+use crate::support::cluster::{Cluster, Setup};
+use crate::support::http::send;
+use crate::support::run;
+use crate::support::upstream::Upstream;
+
+const MARKER: &str = "sessionid=chunks-2";
+const ALICE: &[(&str, &str)] = &[("cookie", "sessionid=chunks-2; sessionidC1=x; sessionidC2=ann")];
+const BOB: &[(&str, &str)] = &[("cookie", "sessionid=chunks-2; sessionidC1=x; sessionidC2=bob")];
+
+async fn encrypted(policy: String, api: SocketAddr) -> Cluster {
+    let mut setup = Setup::single(policy, api);
+    setup.gateway += ENCRYPTION;
+    let mut cluster = setup.prepare();
+    write_keys(&cluster, &["ab"]);
+    cluster.start(0, &[]);
+    cluster.ready().await;
+    cluster
+}
+
+async fn assert_only_alice_replays(cluster: &Cluster) {
+    assert!(post(cluster.gateway(0), "/orders", ALICE).await.is_replay());
+    let refused = post(cluster.gateway(0), "/orders", BOB).await;
+    assert_eq!(refused.code(), "key-reused");
+    assert_eq!(refused.json()["executed"], "unknown");
+}
+
+#[test]
+fn pieces_keep_callers_apart_through_encryption_a_restore_and_a_policy_change() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let lost = encrypted(passthrough("stable"), upstream.address).await;
+        assert_eq!(post(lost.gateway(0), "/orders", ALICE).await.status, 201);
+        assert_only_alice_replays(&lost).await;
+        lost.cli("cluster backup backup --config 1.toml").await.unwrap();
+
+        let restored = encrypted(passthrough("stable"), upstream.address).await;
+        fs::rename(lost.folder.path().join("backup"), restored.folder.path().join("b")).unwrap();
+        restored.cli("cluster restore b --config 1.toml").await.unwrap();
+        assert_only_alice_replays(&restored).await;
+
+        apply(&restored, &passthrough("rotating")).await;
+        assert_only_alice_replays(&restored).await;
+        assert_eq!(upstream.executions("k"), 1);
+    });
+}
+
+#[test]
+fn import_under_the_shared_marker_is_neither_replayed_nor_run_again() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = Setup::single(passthrough("stable"), upstream.address).start().await;
+        let named = json!({ "headers": { "cookie": MARKER } });
+        let credential = &operate(&cluster, "credential", &named).await.json()["credential"];
+        let import = json!({
+            "tenant": "app", "operation": "POST /orders", "key": "k", "credential": credential,
+            "response": { "status": 201, "json": "of alice" }, "any_request": true,
+        });
+        assert_eq!(operate(&cluster, "records/import", &import).await.status, 200);
+
+        let refused = post(cluster.gateway(0), "/orders", BOB).await;
+        assert_eq!(refused.code(), "key-reused");
+        assert_eq!(refused.json()["executed"], "unknown");
+        assert_eq!(upstream.executions("k"), 0);
+    });
+}
+
+/// Follows the authentication guide's remedy for routes that admit guests.
+#[test]
+fn listing_the_pieces_keeps_live_keys_and_stops_a_second_run_with_a_whole_cookie() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let policy = passthrough("mixed") + "[[operation]]\nmatch = 'POST /orders'\ntenant = 'app'";
+        let cluster = Setup::single(policy.clone(), upstream.address).start().await;
+        let gateway = cluster.gateway(0);
+        let split = ("cookie", "sessionid.0=x; sessionid.1=ann");
+        assert_eq!(post(gateway, "/orders", &[split]).await.status, 201);
+
+        let listed = "'cookie:sessionid', 'cookie:sessionid.0', 'cookie:sessionid.1'";
+        apply(&cluster, &policy.replace("'cookie:sessionid'", listed)).await;
+        assert!(post(gateway, "/orders", &[split]).await.is_replay());
+
+        for (cookie, status) in [(split, 201), (("cookie", "sessionid=ann"), 422)] {
+            let headers = [("idempotency-key", "later"), cookie];
+            let response = send(gateway, Method::POST, "/orders", &headers, "").await.unwrap();
+            assert_eq!(response.status, status);
+        }
+        assert_eq!([upstream.executions("k"), upstream.executions("later")], [1, 1]);
+    });
+}
