@@ -25,13 +25,20 @@ import oncegate
 import pytest
 import requests
 import sqlalchemy
+import stripe
 from fastapi import Depends, FastAPI, Response
-from harness import HERE, TIMEOUT
-from oncegate.asgi import IdempotencyMiddleware
+from harness import HERE, TIMEOUT, Cluster
+from oncegate.asgi import IdempotencyMiddleware, Message, Receive, Scope, Send
 from oncegate.journal import Journal, JournalError
 from oncegate.testing import AsyncInMemoryClient, InMemoryClient
-from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+from sqlalchemy.exc import SQLAlchemyError
+from sqlalchemy.ext.asyncio import (
+    AsyncSession,
+    async_scoped_session,
+    async_sessionmaker,
+    create_async_engine,
+)
+from sqlalchemy.orm import DeclarativeBase, Mapped, MappedAsDataclass, Session, mapped_column
 
 pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 
@@ -178,7 +185,7 @@ class Receipt:
 def test_object_that_hides_unfinished_work_leaves_the_outcome_unknown():
     client = InMemoryClient()
     holder = types.SimpleNamespace
-    results = [Payouts(), [Payouts()], holder(id=1, items=generate()), Slotted([future()])]
+    results = [holder(id=1, items=generate()), Slotted([future()])]
     results += [holder(inner=Slotted(generate())), Receipt(1, generate()), Receipt(print, print)]
     for key, result in enumerate(results):
         with pytest.raises(TypeError, match="unfinished work"):
@@ -191,11 +198,73 @@ def test_object_with_data_completes_its_key():
     list(drained := generate())
     results = [Receipt(1, print), {"id": 1, "refund": print}, Slotted(drained), Slotted(print)]
     results += [Slotted(future("cancel")), httpx.Response(200, content=generate())]
+    results += [Payouts(), [Payouts()]]
     results += [requests.Response(), sqlalchemy.create_engine("sqlite://")]
     for key, result in enumerate(results):
         with pytest.raises(oncegate.SerializationError):
             client.run("jobs", key, 1, lambda grant, result=result: result)
         assert next_run(client, key) == "NotReplayableError"
+
+
+def assert_completes_without_a_result(result: object) -> None:
+    client = InMemoryClient()
+    with pytest.raises(oncegate.SerializationError) as raised:
+        client.run("jobs", "k", 1, lambda grant: result, release_on=Exception)
+    assert raised.value.result is result
+    assert next_run(client, "k") == "NotReplayableError"
+
+
+def assert_is_unfinished(result: object) -> None:
+    client = InMemoryClient()
+    with pytest.raises(TypeError, match="unfinished work"):
+        client.run("jobs", "k", 1, lambda grant: result, release_on=Exception)
+    assert next_run(client, "k") == "IndeterminateError"
+
+
+def test_stripe_object_completes_its_key() -> None:
+    fields = {"id": "pi_1", "object": "payment_intent", "metadata": {"order": "7"}}
+    intent = stripe.PaymentIntent.construct_from(fields, "sk_test_local")
+    assert_completes_without_a_result(intent)
+    assert_completes_without_a_result({"intents": [intent]})
+
+
+def test_django_response_completes_its_key() -> None:
+    program = """if True:
+        import oncegate
+        from django.conf import settings
+        from django.http import JsonResponse
+        from oncegate.testing import InMemoryClient
+
+        settings.configure()
+        client = InMemoryClient()
+        for _ in range(2):
+            try:
+                client.run("jobs", "k", 1, lambda grant: JsonResponse({"id": 1}))
+            except oncegate.OncegateError as error:
+                print(type(error).__name__)
+    """
+    errors = subprocess.check_output([sys.executable, "-c", program], text=True)
+    assert errors.split() == ["SerializationError", "NotReplayableError"]
+
+
+@pytest.mark.parametrize("kind", ["function", "future", "failed future"])
+def test_callback_or_future_needs_data_beside_it(kind: str) -> None:
+    offer = UNFINISHED[kind]()
+    assert_completes_without_a_result({"id": 1, "mail": offer})
+    assert_completes_without_a_result([Receipt(1, offer)])
+    assert_completes_without_a_result({"order": {"id": 1}, "mails": [offer]})
+    assert_completes_without_a_result({"orders": [], "mail": offer})
+    assert_completes_without_a_result(types.SimpleNamespace(id=1, mail=offer))
+
+    assert_is_unfinished({"id": None, "charge": offer})
+    assert_is_unfinished({"charges": [offer], "refunds": {"first": offer}})
+    assert_is_unfinished({"first": future("set_result", 1), "others": [offer]})
+    assert_is_unfinished([{"id": 1, "mail": offer}, offer])
+
+
+@pytest.mark.parametrize("kind", ["generator", "coroutine", "future of a generator"])
+def test_data_does_not_excuse_work_that_nothing_runs(kind: str) -> None:
+    assert_is_unfinished({"id": 1, "mail": future(), "charges": UNFINISHED[kind]()})
 
 
 def test_iterator_that_fails_while_it_is_drained_leaves_the_outcome_unknown():
@@ -284,6 +353,69 @@ class Base(DeclarativeBase):
 class Payment(Base):
     __tablename__ = "payments"
     id: Mapped[int] = mapped_column(primary_key=True)
+
+
+class Credit(MappedAsDataclass, Base):
+    __tablename__ = "credits"
+    id: Mapped[int] = mapped_column(primary_key=True, init=False)
+
+
+def commit_credit(engine: sqlalchemy.Engine) -> Credit:
+    """The commit expires the fields, and the closed session cannot load them again."""
+    with Session(engine) as session:
+        session.add(credit := Credit())
+        session.commit()
+    return credit
+
+
+def count_rows(engine: sqlalchemy.Engine, table: type[Base]) -> int:
+    with Session(engine) as session:
+        return session.query(table).count()
+
+
+@pytest.mark.parametrize("rule", ["release_on", "final_on"])
+@pytest.mark.parametrize("form", ["run", "batch", "async"])
+def test_detached_entity_completes_its_key(engine: sqlalchemy.Engine, form: str, rule: str) -> None:
+    client = AsyncInMemoryClient() if form == "async" else InMemoryClient()
+    options = {rule: SQLAlchemyError}
+
+    def work(*_: object) -> Credit:
+        return commit_credit(engine)
+
+    def deliver() -> object:
+        if form == "batch":
+            return client.run_batch("jobs", [("k", 1)], work, **options)[0]
+        with pytest.raises(Exception) as raised:
+            pending = client.run("jobs", "k", 1, work, **options)
+            asyncio.run(pending)
+        return raised.value
+
+    errors = [type(deliver()).__name__ for _ in range(3)]
+    assert count_rows(engine, Credit) == 1
+    assert errors == ["SerializationError", "NotReplayableError", "NotReplayableError"]
+
+
+def test_unreadable_value_hides_no_unfinished_work(engine: sqlalchemy.Engine) -> None:
+    credit = commit_credit(engine)
+    assert_is_unfinished([generate(), credit])
+    assert_is_unfinished([credit, generate()])
+    assert_completes_without_a_result({"credit": credit, "mail": future()})
+
+
+def test_only_errors_of_the_work_reach_its_rules() -> None:
+    class Unprintable(Exception):
+        def __str__(self) -> str:
+            raise LookupError
+
+    client = InMemoryClient()
+    failing = serializer(raising(Unprintable()))
+    with pytest.raises(LookupError):
+        client.run("jobs", "after", 1, lambda grant: 1, serializer=failing, release_on=LookupError)
+    assert next_run(client, "after") == "IndeterminateError"
+
+    with pytest.raises(LookupError):
+        client.run("jobs", "inside", 1, raising(LookupError()), release_on=LookupError)
+    assert next_run(client, "inside") == "again"
 
 
 def warnings(caplog):
@@ -380,6 +512,100 @@ def test_timeout_during_a_late_response_reports_one_outcome(proxy, key, is_whole
     assert ([it.status_code for it in responses], effects) == (statuses, [key])
     assert proxy.paths.count("/http/complete") == 1
     assert not is_whole or {it.text for it in responses} == {"paid"}
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_outer_layer_commits_the_session_of_its_task(
+    cluster: Cluster, engine: sqlalchemy.Engine, key: str, is_late: bool
+) -> None:
+    database = create_async_engine(engine.url.set(drivername="sqlite+aiosqlite"))
+    session = async_scoped_session(async_sessionmaker(database), asyncio.current_task)
+
+    async def app(scope: Scope, receive: Receive, send: Send) -> None:
+        session.add(Payment())
+        try:
+            with anyio.fail_after(0 if is_late else TIMEOUT):
+                await Response("paid", 201)(scope, receive, send)
+        except TimeoutError:
+            await Response("late", 503)(scope, receive, send)
+
+    client, protected = protect(app, cluster.endpoints)
+
+    async def committing(scope: Scope, receive: Receive, send: Send) -> None:
+        async def commit_and_send(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                await session.commit()
+            await send(message)
+
+        await protected(scope, receive, commit_and_send)
+        await session.remove()
+
+    async def scenario() -> list[int]:
+        async with client:
+            statuses = [(await post(committing, key)).status_code for _ in range(2)]
+        await database.dispose()
+        return statuses
+
+    assert asyncio.run(scenario()) == [201, 201]
+    assert count_rows(engine, Payment) == 1
+
+
+@pytest.mark.parametrize("interrupted", ["http.response.start", "http.response.body"])
+def test_timeout_inside_an_outer_send_loses_no_message(
+    cluster: Cluster, key: str, interrupted: str
+) -> None:
+    limits: list[anyio.CancelScope] = []
+
+    async def app(scope: Scope, receive: Receive, send: Send) -> None:
+        with anyio.CancelScope() as limit:
+            limits.append(limit)
+            await Response("paid", 201)(scope, receive, send)
+        await Response("late", 503)(scope, receive, send)
+
+    client, protected = protect(app, cluster.endpoints)
+
+    async def slow(scope: Scope, receive: Receive, send: Send) -> None:
+        async def send_late(message: Message) -> None:
+            if message["type"] == interrupted:
+                limits[0].cancel()
+                await anyio.sleep(0)
+            await send(message)
+
+        await protected(scope, receive, send_late)
+
+    async def scenario() -> httpx.Response:
+        async with client:
+            return await post(slow, key)
+
+    response = asyncio.run(scenario())
+    assert (response.status_code, response.text) == (201, "paid")
+
+
+def test_close_does_not_wait_for_later_work(caplog: pytest.LogCaptureFixture) -> None:
+    async def scenario() -> None:
+        client = AsyncInMemoryClient()
+        started = asyncio.Queue[asyncio.Event]()
+
+        async def work(grant: oncegate.Grant) -> None:
+            started.put_nowait(may_end := asyncio.Event())
+            await may_end.wait()
+
+        earlier = asyncio.create_task(client.run("jobs", "earlier", 1, work))
+        end_earlier = await started.get()
+        closing = asyncio.create_task(client.aclose())
+        # This run lets the background thread take up the call.
+        await client.run("jobs", "short", 1, lambda grant: asyncio.sleep(0))
+        later = asyncio.create_task(client.run("jobs", "later", 1, work))
+        end_later = await started.get()
+        assert not closing.done()
+
+        end_earlier.set()
+        await closing
+        end_later.set()
+        await asyncio.gather(earlier, later)
+
+    asyncio.run(scenario())
+    assert warnings(caplog) == []
 
 
 def test_close_waits_for_the_report_of_a_cancelled_request(proxy, key):

@@ -39,6 +39,7 @@ class Claim:
         # The request of an attempt that may have been granted unnoticed.
         self._unanswered: bytes | None = None
         self._lease: Lease | None = None
+        self._began = now()
         self._owner = current_owner()
         self._end: asyncio.Future[None] | None = None
 
@@ -82,7 +83,7 @@ class Claim:
     async def _acquire(self) -> Lease | JsonObject:
         self._task, deadline = asyncio.current_task(), now() + self._protocol.timeout
         if not (self._end or self._is_closed):
-            self._end = self._protocol.running.get().add(self._owner)
+            self._end = self._protocol.running.get().add(self._began, self._owner)
         try:
             while True:
                 self._abandon()
@@ -92,7 +93,7 @@ class Claim:
                 body, sent = await self._attempt(deadline)
                 if body["state"] != "claimed":
                     return body
-                self._lease = Lease(self._protocol, self._name, body, sent)
+                self._lease = Lease(self._protocol, self._name, body, sent, self._began)
                 if not (self._is_closed or self._lease.grant.lease_lost):
                     return self._lease
                 self._abandon()

@@ -100,13 +100,14 @@ class Job(Claim):
         if isinstance(serializer, Inferred) and is_generator_function(serializer.function):
             raise TypeError("calling a generator function runs none of its work; return a list")
         self._policy = _failures.Policy(terms.pop("release_on", ()), terms.pop("final_on", ()))
+        self._has_returned = False
         first, *self._other_keys = spellings(key)
         name = {"operation": operation, "key": first, "sub_account": terms.pop("sub_account", None)}
         super().__init__(protocol, name, terms | declared | {"payload": payload})
 
     def status(self, error: BaseException) -> int:
         """The status with which a journal's attempt ends. A final error is an outcome."""
-        return FINAL_ERROR if self._policy.classify(error) == "final" else 500
+        return FINAL_ERROR if self._classify(error) == "final" else 500
 
     @contextmanager
     def working(self, lease: Lease) -> Iterator[None]:
@@ -116,6 +117,7 @@ class Job(Claim):
 
     def convert(self, result: object) -> Converted:
         """Raise `UnfinishedWork` if the result shows that the work has not happened."""
+        self._has_returned = True
         encoded = result
         try:
             encoded = self._serializer.encode(result)
@@ -145,7 +147,7 @@ class Job(Claim):
 
     def fail(self, lease: Lease, error: BaseException) -> Future[Any]:
         """Report an exception from the work. The future has the exception to raise."""
-        kind = self._policy.classify(error)
+        kind = self._classify(error)
         if attempt := _unfinished(lease):
             # Earlier steps may have had effects, so the error neither releases nor is final.
             cause = _reason(attempt) if kind == "final" else error
@@ -169,6 +171,10 @@ class Job(Claim):
             failure = NotReplayableError("the work already ran, but its result cannot be decoded")
             failure.__cause__ = error
             return failure
+
+    def _classify(self, error: BaseException) -> Literal["release", "final", "unknown"]:
+        """The rules describe the work's errors. Any error after its return is this package's."""
+        return "unknown" if self._has_returned else self._policy.classify(error)
 
     async def _acquire(self) -> Lease | JsonObject:
         try:

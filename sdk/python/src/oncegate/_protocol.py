@@ -86,16 +86,20 @@ def proof(name: JsonObject, granted: JsonObject) -> JsonObject:
 class Lease:
     """A grant that is renewed until `renewal` is cancelled."""
 
-    def __init__(self, protocol: Protocol, name: JsonObject, body: JsonObject, sent: float) -> None:
+    def __init__(
+        self, protocol: Protocol, name: JsonObject, body: JsonObject, sent: float, began: float
+    ) -> None:
+        """`began` is the time at which its job or request began."""
         self.body, self.proof = body, proof(name, body)
         self.grant = Grant(body["fence"], body["attempt_no"], _valid_until(body, sent))
         self.grant.journal = body.get("journal")
         self._protocol = protocol
+        self._began = began
         self.renewal = asyncio.create_task(self._renew())
 
     async def report(self, path: str, outcome: JsonObject) -> JsonObject:
         # A report outlasts its claim if the caller is cancelled.
-        end = self._protocol.running.get().add()
+        end = self._protocol.running.get().add(self._began)
         try:
             return (await self._protocol.call(path, encode(self.proof | outcome)))[0]
         finally:

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from typing import NamedTuple
 
 from ._grant import now
 from ._recovery import log
@@ -15,22 +16,33 @@ def current_owner() -> object:
         return threading.get_ident()
 
 
+class _Work(NamedTuple):
+    began: float
+    owner: object
+
+
 class Running:
     """It belongs to the background thread."""
 
     def __init__(self) -> None:
-        self._owners: dict[asyncio.Future[None], object] = {}
+        self._work: dict[asyncio.Future[None], _Work] = {}
 
-    def add(self, owner: object = None) -> asyncio.Future[None]:
+    def add(self, began: float, owner: object = None) -> asyncio.Future[None]:
         """Return a future to cancel at the end."""
         end: asyncio.Future[None] = asyncio.Future()
-        self._owners[end] = owner
-        end.add_done_callback(self._owners.pop)
+        self._work[end] = _Work(began, owner)
+        end.add_done_callback(self._work.pop)
         return end
 
     async def wait(self, closer: object, deadline: float) -> None:
-        """The closer's own work cannot end meanwhile, as when a signal handler interrupts it."""
-        while pending := [end for end, owner in self._owners.items() if owner != closer]:
+        """Wait for the work that has begun by now, and for the reports of its outcomes."""
+        called = now()
+
+        def is_awaited(work: _Work) -> bool:
+            # The closer's own work cannot end meanwhile, as when a signal handler interrupts it.
+            return work.began <= called and work.owner != closer
+
+        while pending := [end for end, work in self._work.items() if is_awaited(work)]:
             if now() >= deadline:
                 return log.warning("work is still running, so its key may become indeterminate")
             await asyncio.wait(pending, timeout=deadline - now())

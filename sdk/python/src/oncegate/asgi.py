@@ -264,7 +264,8 @@ class _Execution:
     """Runs the application under a grant and withholds its response until that is durable.
 
     A timeout layer inside can cancel the sending of a response, and send its own instead. The first
-    whole response is the outcome, so a task that such a layer cannot cancel delivers it.
+    whole response is the outcome, so the next `send`, or the request's end, resumes its delivery.
+    No other task may deliver it, because an outer layer's `send` may use the state of this one.
     """
 
     def __init__(self, claim: Claim, lease: Lease, receive: Receive, send: Send) -> None:
@@ -272,7 +273,11 @@ class _Execution:
         self._client_receive, self._client_send = receive, send
         self._start: Message = {}
         self._body = bytearray()
-        self._delivery: asyncio.Task[None] | None = None
+        self._last: Message = {}
+        # The only report of the outcome. A release has no result.
+        self._report: Future[JsonObject] | Future[None] | None = None
+        self._undelivered = deque[Message]()
+        self._delivering = asyncio.Lock()
         self._reported = asyncio.Event()
         self._forwarding = False
 
@@ -286,7 +291,7 @@ class _Execution:
         try:
             await _call(app, scope, _starting_with(request, self._receive), self._send, self)
         except Exception as error:
-            if self._delivery and self._start:
+            if self._report and self._start:
                 _log_late_failure(name, self._start["status"], error)
             raise
         finally:
@@ -294,18 +299,15 @@ class _Execution:
 
     def release(self) -> None:
         """Release the key and say so, unless the response is already reported."""
-        if not self._delivery:
+        if not self._report:
             self._start = {}
-            self._delivery = asyncio.create_task(self._deliver_release(self._claim.release()))
+            self._report = self._claim.release()
 
     async def _finish(self) -> None:
-        delivery = self._delivery
-        if not delivery:
+        if not self._report:
             marker = await slot_of(self._lease.grant).finish(AsgiResponse(None))
-            outcome: JsonObject = {"response": None} | ({"journal": marker} if marker else {})
-            delivery = self._delivery or self._report(outcome, {})
-        if not delivery.done():
-            await delivery  # A cancellation from outside ends the delivery, but not the report.
+            self._complete({"response": None} | ({"journal": marker} if marker else {}))
+        await self._deliver()
 
     async def _receive(self) -> Message:
         # A client that disconnects must not cancel the execution.
@@ -314,8 +316,8 @@ class _Execution:
 
     async def _send(self, message: Message) -> None:
         is_start = message["type"] == "http.response.start"
-        if self._delivery:
-            await asyncio.wait([self._delivery])
+        if self._report:
+            await self._deliver()
             self._forwarding &= not is_start
             if self._forwarding:
                 await self._client_send(message)
@@ -326,30 +328,39 @@ class _Execution:
             self._body += message.get("body", b"")
             if not message.get("more_body") or len(self._body) > BODY_MAX:
                 response = _message(self._start.get("headers", []), self._body)
-                outcome = {"response": response | {"status": self._start["status"]}}
-                await asyncio.shield(self._report(outcome, {**message, "body": bytes(self._body)}))
+                self._last = {**message, "body": bytes(self._body)}
+                self._complete({"response": response | {"status": self._start["status"]}})
+                await self._deliver()
 
-    def _report(self, outcome: JsonObject, body: Message) -> asyncio.Task[None]:
-        completion = submit(self._lease.report("/complete", outcome))
-        self._delivery = asyncio.create_task(self._deliver(completion, body))
-        return self._delivery
+    def _complete(self, outcome: JsonObject) -> None:
+        if not self._report:
+            self._report = submit(self._lease.report("/complete", outcome))
 
-    async def _deliver(self, completion: Future[JsonObject], body: Message) -> None:
+    async def _deliver(self) -> None:
+        """Send what is left of the response. A cancellation interrupts this, but not the report."""
+        async with self._delivering:
+            if self._report and not self._reported.is_set():
+                self._undelivered += await self._decided_response(self._report)
+                self._reported.set()
+
+            while self._undelivered:
+                try:
+                    await self._client_send(self._undelivered[0])
+                except Exception:
+                    self._undelivered.clear()
+                    raise
+                self._undelivered.popleft()
+
+    async def _decided_response(self, report: Future[Any]) -> list[Message]:
         try:
-            decision = await asyncio.wrap_future(completion)
+            decision = await asyncio.wrap_future(report) or {"response": _NOTHING_SENT}
         except OncegateError as error:
             decision = {"response": _failure(error, 504, "outcome-unknown", "unknown")}
-        self._reported.set()
         if "response" in decision:
-            return await _respond(self._client_send, decision["response"])
-        self._forwarding = True
-        await self._client_send({**self._start, "headers": _to_bytes(decision["headers"])})
-        await self._client_send(body)
+            return _messages_of(decision["response"])
 
-    async def _deliver_release(self, release: Future[None]) -> None:
-        await asyncio.wrap_future(release)
-        self._reported.set()
-        await _respond(self._client_send, _NOTHING_SENT)
+        self._forwarding = True
+        return [{**self._start, "headers": _to_bytes(decision["headers"])}, self._last]
 
 
 def _name_of(scope: Scope) -> str:
@@ -446,9 +457,16 @@ def _adding(send: Send, headers: Headers) -> Send:
 
 
 async def _respond(send: Send, response: JsonObject) -> None:
+    for message in _messages_of(response):
+        await send(message)
+
+
+def _messages_of(response: JsonObject) -> list[Message]:
     headers = _to_bytes(response["headers"])
-    await send({"type": "http.response.start", "status": response["status"], "headers": headers})
-    await send({"type": "http.response.body", "body": base64.b64decode(response["body_base64"])})
+    return [
+        {"type": "http.response.start", "status": response["status"], "headers": headers},
+        {"type": "http.response.body", "body": base64.b64decode(response["body_base64"])},
+    ]
 
 
 def _failure(error: OncegateError, status: int, code: str, executed: str) -> JsonObject:
