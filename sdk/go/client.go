@@ -59,15 +59,16 @@ func newProtocol(send sender, config Config) protocol {
 	}
 }
 
-// Close waits up to two request timeouts for runs and protected requests to end, and for unused
-// claims to be released. It does not wait for the work of its own goroutine. Call it before the
-// process exits. An error, or a warning in the log, means that some keys may become indeterminate.
+// Close waits up to two request timeouts for the runs and protected requests that have begun, and
+// for unused claims to be released. It does not wait for the work of its own goroutine. Call it
+// before the process exits. An error, or a warning in the log, means that some keys may become
+// indeterminate.
 func (c *Client) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*c.protocol.requestTimeout)
 	defer cancel()
+	hasEnded := c.protocol.inFlight.wait(ctx)
+	// Releases go on meanwhile, and the work that ends may leave more claims to release.
 	err := c.protocol.recovery.wait(ctx, allKeys)
-	// The work that ends meanwhile may leave more claims to release.
-	hasEnded := c.protocol.inFlight.wait(ctx) && c.protocol.recovery.wait(ctx, allKeys) == nil
 	if !hasEnded && err == nil {
 		c.protocol.log.Warn("oncegate: some work has not ended, so keys may become indeterminate")
 	}

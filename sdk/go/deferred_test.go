@@ -43,11 +43,16 @@ func TestDeferredWorkInAResultLeavesTheOutcomeUnknown(t *testing.T) {
 		Payments sequence
 	}
 	type task struct{ Pay, Undo func() }
+	shared := &future{make(chan struct{})}
 	releasesAll := WithErrorPolicy(NothingSent)
 	for _, result := range []any{
 		sequence(onePayment), make(chan int), []any{1, func() {}},
 		map[string]any{"paid": []*future{{make(chan struct{})}}},
 		receipt{"po_1", onePayment}, task{Pay: func() {}},
+		map[string]any{"pay": func() {}, "undo": []any{func() {}}},
+		map[string]any{"first": shared, "second": shared},
+		map[string]any{"id": 1, "cancel": func() {}, "payments": sequence(onePayment)},
+		map[string]any{"id": 1, "payments": make(chan int)},
 	} {
 		client := NewInMemory()
 		_, err := Run(background, client, "jobs", "k", 1, returning(result, nil), releasesAll)
@@ -75,12 +80,17 @@ func TestFinishedWorkCompletesItsKey(t *testing.T) {
 	cycle := []any{nil, nil}
 	cycle[0], cycle[1] = cycle, cycle
 	request := &http.Request{Cancel: make(chan struct{})}
+	type future struct{ done chan struct{} }
 	type payout struct {
 		ID     string
 		Cancel any
 	}
 	for _, result := range []any{
 		cycle, struct{ Undo func() }{}, &http.Response{Request: request}, payout{"po_1", func() {}},
+		map[string]any{"id": "po_1", "cancel": func() {}},
+		[]any{map[string]any{"order": payout{ID: "po_1"}, "hooks": []func(){func() {}}}},
+		payout{"po_1", map[string]any{"undo": func() {}}},
+		payout{"po_1", &future{make(chan struct{})}},
 	} {
 		client := NewInMemory()
 		expect(t, kindOfRun(client, result), ErrNotReplayable)

@@ -55,7 +55,10 @@ func executionFrom(ctx context.Context) *execution {
 func (e *execution) Handler() *core.HandlerState { return &e.handler }
 func (e *execution) Lease() context.Context      { return e.lease.grant.Context() }
 
-func execute(c *Client, held *lease, w http.ResponseWriter, r *http.Request, next http.Handler) {
+// execute calls end once the outcome is reported, which a late response delays beyond its return.
+func execute(
+	c *Client, held *lease, end func(), w http.ResponseWriter, r *http.Request, next http.Handler,
+) {
 	e := &execution{client: c, lease: held, writer: w, header: w.Header().Clone()}
 	e.isInGinChain = hosts.HasGinChain(r)
 	held.granted.Headers.setOn(r.Header)
@@ -65,7 +68,6 @@ func execute(c *Client, held *lease, w http.ResponseWriter, r *http.Request, nex
 	if deadline, isSet := r.Context().Deadline(); isSet {
 		ctx, stopTimer = context.WithDeadline(ctx, deadline)
 	}
-	end := c.protocol.inFlight.begin() // A late response outlives this call.
 	release := func() {
 		defer end()
 		held.close()

@@ -13,9 +13,11 @@ import (
 type inFlight struct {
 	mu      sync.Mutex
 	flights map[*flight]bool
+	begun   uint64
 }
 
 type flight struct {
+	number    uint64
 	goroutine string
 	ended     chan struct{}
 	// mayAwaitWork is set if it may be waiting for other work, which must not wait for it in turn.
@@ -37,6 +39,8 @@ func (f *inFlight) add(added *flight) (end func()) {
 	if f.flights == nil {
 		f.flights = map[*flight]bool{}
 	}
+	f.begun++
+	added.number = f.begun
 	f.flights[added] = true
 
 	return func() {
@@ -47,10 +51,15 @@ func (f *inFlight) add(added *flight) (end func()) {
 	}
 }
 
-// wait reports whether all have ended before ctx, apart from those that wait for the caller.
+// wait reports whether all that have begun by now end before ctx, apart from those that wait for
+// the caller.
 func (f *inFlight) wait(ctx context.Context) bool {
+	f.mu.Lock()
+	last := f.begun
+	f.mu.Unlock()
+
 	isInWork := f.markOwn()
-	for next := f.next(isInWork); next != nil; next = f.next(isInWork) {
+	for next := f.next(last, isInWork); next != nil; next = f.next(last, isInWork) {
 		select {
 		case <-next.ended:
 		case <-ctx.Done():
@@ -74,11 +83,12 @@ func (f *inFlight) markOwn() (hasAny bool) {
 	return hasAny
 }
 
-func (f *inFlight) next(isInWork bool) *flight {
+func (f *inFlight) next(last uint64, isInWork bool) *flight {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for running := range f.flights {
-		if !isInWork || !running.mayAwaitWork {
+		mayAwaitCaller := isInWork && running.mayAwaitWork
+		if running.number <= last && !mayAwaitCaller {
 			return running
 		}
 	}

@@ -65,3 +65,27 @@ func TestWorkWaitsForTheWorkOfAnotherGoroutine(t *testing.T) {
 	end()
 	expect(t, running.wait(expired), true)
 }
+
+// watchedContext reports when somebody first waits for it.
+type watchedContext struct {
+	context.Context
+	onWait func()
+}
+
+func (c watchedContext) Done() <-chan struct{} {
+	c.onWait()
+	return c.Context.Done()
+}
+
+func TestWaitIgnoresLaterWork(t *testing.T) {
+	var running inFlight
+	endEarlier := running.beginBatch()
+	limit, cancel := context.WithTimeout(background, 10*time.Second)
+	defer cancel()
+
+	overlap := sync.OnceFunc(func() {
+		t.Cleanup(running.beginBatch())
+		endEarlier()
+	})
+	expect(t, running.wait(watchedContext{limit, overlap}), true)
+}

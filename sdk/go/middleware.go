@@ -125,9 +125,13 @@ func (m Middleware) protect(
 		// JSON would give different callers the same name.
 		err = errors.New("the caller's ID is not valid UTF-8")
 	}
-	end := sync.OnceFunc(m.Client.protocol.inFlight.begin())
-	defer end()
 	var held *lease
+	end := sync.OnceFunc(m.Client.protocol.inFlight.begin())
+	defer func() {
+		if held == nil {
+			end()
+		}
+	}()
 	var decided decision
 	if err == nil {
 		c := m.claim(r, caller, body)
@@ -144,7 +148,7 @@ func (m Middleware) protect(
 		m.Client.protocol.log.Error("oncegate: a request cannot be protected", "error", err)
 		http.Error(w, "Internal Server Error", http.StatusInternalServerError)
 	case held != nil:
-		hosts.RunProtected(func() { execute(m.Client, held, w, r, next) })
+		hosts.RunProtected(func() { execute(m.Client, held, end, w, r, next) })
 	case decided.State == "pass":
 		end() // It has no outcome to report.
 		decided.Headers.setOn(w.Header())
