@@ -1,12 +1,14 @@
-"""Spring Boot's timeouts and virtual threads. The application is in java/hosted."""
+"""Spring Boot's timeouts, virtual threads and Hibernate. The applications are in java/hosted."""
 
 import os
+import re
 import subprocess
 from contextlib import suppress
 from pathlib import Path
 
 import httpx
 import pytest
+from databases import Servers
 from harness import TIMEOUT, Cluster, http, wait_for
 from host_harness import LEFT_UNKNOWN, PAID_ONCE
 
@@ -70,6 +72,14 @@ def test_transaction_around_the_filter_and_a_late_failure_are_logged(start_host,
                 host.pay(sent)
     wait_for(lambda: f"the key {key}-2 failed after its outcome was reported" in log.read_text())
     assert log.read_text().count("IdempotencyFilter runs inside a transaction") == 1
+
+
+def test_lazy_hibernate_list_in_a_result_credits_once(databases: Servers) -> None:
+    url = databases.create("postgresql").replace("test@", "")
+    command = ["java", f"@{ARGUMENTS.with_name('arguments-credits')}", f"jdbc:{url}"]
+    output = subprocess.check_output(command, text=True, timeout=TIMEOUT)
+    assert re.findall("^credits: (.*)", output, re.MULTILINE) == ["1"]
+    assert re.findall("^delivery: (.*)", output, re.MULTILINE) == ["NotReplayable"] * 3
 
 
 def test_or_timeout_needs_the_line_of_policy(start_host):

@@ -36,6 +36,8 @@ final class Batch<T> {
       List<Item<P>> items, Function<Item<P>, Job<T>> jobs, ItemWork<P, T> work) {
     Thread hook = new Thread(this::shutDown, "oncegate-shutdown");
     unlessShuttingDown(() -> Runtime.getRuntime().addShutdownHook(hook));
+    // The items are claimed together, so closing the client also waits for those yet to start.
+    InFlight.Entry running = protocol.inFlight().begin();
     try {
       List<Callable<CompletableFuture<Outcome<T>>>> starts = new ArrayList<>();
       for (Item<P> item : items) {
@@ -51,6 +53,7 @@ final class Batch<T> {
       return outcomes.stream().map(this::result).toList();
     } finally {
       claims.forEach(Claim::cancel);
+      running.end();
       finished.complete(null);
       unlessShuttingDown(() -> Runtime.getRuntime().removeShutdownHook(hook));
     }

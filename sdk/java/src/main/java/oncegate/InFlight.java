@@ -1,7 +1,6 @@
 package oncegate;
 
 import java.util.List;
-import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -23,24 +22,23 @@ final class InFlight {
   }
 
   /**
-   * Returns whether all have ended by the deadline, which is a {@link System#nanoTime}. Work that
-   * calls this waits neither for itself, nor for other work that has called it.
+   * Returns whether all that have begun by now end by the deadline, which is a {@link
+   * System#nanoTime}. Work that calls this waits neither for itself, nor for other work that has
+   * called it.
    */
   boolean await(long deadline) {
     Thread caller = Thread.currentThread();
-    List<Entry> own = entries.stream().filter(entry -> entry.thread.get() == caller).toList();
+    List<Entry> begun = List.copyOf(entries);
+    List<Entry> own = begun.stream().filter(entry -> entry.thread.get() == caller).toList();
     own.forEach(entry -> entry.hasWaited = true);
 
-    while (true) {
-      Optional<Entry> next =
-          entries.stream().filter(entry -> own.isEmpty() || !entry.hasWaited).findAny();
-      if (next.isEmpty()) {
-        return true;
-      }
-      if (!Background.await(next.get().ended, deadline - System.nanoTime())) {
+    for (Entry entry : begun) {
+      boolean mayAwaitCaller = !own.isEmpty() && entry.hasWaited;
+      if (!mayAwaitCaller && !Background.await(entry.ended, deadline - System.nanoTime())) {
         return false;
       }
     }
+    return true;
   }
 
   /** One run or request. */

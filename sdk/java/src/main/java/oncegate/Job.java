@@ -48,11 +48,15 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
     }
     long started = System.nanoTime();
     Runnable unbind = Ambient.bind(lease.grant().slot());
+    boolean hasReturned = false;
     try {
-      return store(lease, work.run(lease.grant()));
+      T result = work.run(lease.grant());
+      hasReturned = true;
+      return store(lease, result);
     } catch (Throwable error) {
       lease.grant().slot().blame(error);
-      fail(lease, error, policy.classify(error, started));
+      // The rules describe the work's exceptions. Any after its return is this library's.
+      fail(lease, error, hasReturned ? null : policy.classify(error, started));
       ErrorPolicy.escape(error);
       throw error;
     } finally {

@@ -62,8 +62,9 @@ public final class OncegateClient implements AutoCloseable {
   }
 
   /**
-   * Waits up to two request timeouts for runs and protected requests to end, and for unused claims
-   * to be released. It does not wait for the work of its own thread. Call it before exiting.
+   * Waits up to two request timeouts for the runs and protected requests that have begun, and for
+   * unused claims to be released. It does not wait for the work of its own thread. Call it before
+   * exiting.
    */
   @Override
   public void close() {

@@ -18,6 +18,7 @@ import io.reactivex.rxjava3.core.Observable;
 import io.reactivex.rxjava3.core.Single;
 import java.io.IOException;
 import java.nio.file.Path;
+import java.util.AbstractList;
 import java.util.ArrayDeque;
 import java.util.List;
 import java.util.Map;
@@ -53,6 +54,19 @@ class DeferredWorkTest {
     }
   }
 
+  /** Like an ORM's lazy list after its session. */
+  private static final class Unloaded extends AbstractList<Object> {
+    @Override
+    public Object get(int index) {
+      throw new IllegalStateException("no session");
+    }
+
+    @Override
+    public int size() {
+      throw new IllegalStateException("no session");
+    }
+  }
+
   private static List<Object> deferred() {
     return List.of(
         Mono.fromCallable(() -> 1), Flux.just(1, 2), Observable.just(1), Single.just(1),
@@ -70,6 +84,12 @@ class DeferredWorkTest {
     var any = client.operation("jobs", Object.class).releaseOn(Exception.class);
     assertThrows(OncegateException.class, () -> any.run("k", 1, it -> result), result::toString);
     assertThrows(Indeterminate.class, () -> any.run("k", 1, it -> "again"), result::toString);
+  }
+
+  private static void assertCompletedWithoutResult(Object result) {
+    var any = OncegateClient.inMemory().operation("jobs", Object.class).releaseOn(Exception.class);
+    assertThrows(NotReplayable.class, () -> any.run("k", 1, it -> result));
+    assertThrows(NotReplayable.class, () -> any.run("k", 1, it -> "again"));
   }
 
   private static Object replayOf(OncegateClient client, Object result) {
@@ -108,9 +128,38 @@ class DeferredWorkTest {
       Object asBeans = LENIENT.convertValue(payouts, Object.class);
       assertEquals(asBeans, replayOf(OncegateClient.inMemory(), payouts));
       assertUnknown(OncegateClient.inMemory(), new Payout(offer, offer));
-      assertUnknown(OncegateClient.inMemory(), new Payout("po_1", List.of(offer)));
+      assertUnknown(OncegateClient.inMemory(), new Payout(List.of(offer), Map.of("a", offer)));
+      assertUnknown(OncegateClient.inMemory(), List.of(new Payout("po_1", offer), offer));
     }
     assertUnknown(OncegateClient.inMemory(), new Payout("po_1", Mono.just(1)));
+  }
+
+  @Test
+  void offerMayBeAnywhereInAMapOrABeanWithData() {
+    Runnable refund = () -> {};
+    for (Object offer : List.of(refund, new CompletableFuture<>())) {
+      List<Object> results = List.of(
+          Map.of("id", "po_1", "mail", offer),
+          Map.of("order", new Token("po_1"), "mails", List.of(offer)),
+          new Payout("po_1", List.of(offer)));
+      for (Object result : results) {
+        Object asBeans = LENIENT.convertValue(result, Object.class);
+        assertEquals(asBeans, replayOf(OncegateClient.inMemory(LENIENT), result));
+      }
+      assertCompletedWithoutResult(new Payout(new Object(), offer));
+    }
+    assertUnknown(OncegateClient.inMemory(), Map.of("id", "po_1", "charge", Mono.just(1)));
+  }
+
+  @Test
+  void unreadableCollectionCompletesTheKeyAndHidesNoWork() {
+    assertCompletedWithoutResult(new Payout("po_1", new Unloaded()));
+    assertCompletedWithoutResult(new Payout(new Unloaded(), new CompletableFuture<>()));
+    assertUnknown(OncegateClient.inMemory(), new Payout(new Unloaded(), Mono.just(1)));
+
+    Attempt attempt = Journal.withoutDatabase().beginHeader(null);
+    assertThrows(JournalException.Blocked.class,
+        () -> attempt.call("pay", Object.class, key -> new Receipt(new Unloaded())));
   }
 
   @Test

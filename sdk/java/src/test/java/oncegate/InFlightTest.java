@@ -6,6 +6,9 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.IntStream;
 import oncegate.internal.core.Warnings;
 import org.junit.jupiter.api.Test;
 
@@ -56,6 +59,48 @@ class InFlightTest {
       assertFalse(running.await(System.nanoTime()));
     }, task -> new Thread(task).start()).join();
     assertTrue(running.await(System.nanoTime()));
+  }
+
+  @Test
+  void waitIgnoresLaterWork() {
+    InFlight running = new InFlight();
+    InFlight.Entry earlier = running.begin();
+    earlier.leave();
+    onceWaiting(Thread.currentThread(), () -> {
+      running.begin();
+      earlier.end();
+    });
+    assertTrue(running.await(System.nanoTime() + TimeUnit.SECONDS.toNanos(10)));
+  }
+
+  @Test
+  void closeWaitsForTheClaimedItemsOfABatch() {
+    Thread closing = Thread.currentThread();
+    CompletableFuture<Void> started = new CompletableFuture<>();
+    CompletableFuture<Void> isClosing = new CompletableFuture<>();
+    AtomicInteger paid = new AtomicInteger();
+    var items = IntStream.range(0, 50).mapToObj(key -> new Item<>(key, 1)).toList();
+    new Thread(() -> jobs.runBatch(items, (grant, payload) -> {
+      started.complete(null);
+      isClosing.join();
+      return "paid " + paid.incrementAndGet();
+    })).start();
+    started.join();
+
+    onceWaiting(closing, () -> isClosing.complete(null));
+    client.close();
+    assertEquals(items.size(), paid.get());
+  }
+
+  private static void onceWaiting(Thread waiter, Runnable action) {
+    Thread watcher = new Thread(() -> {
+      while (waiter.isAlive() && waiter.getState() != Thread.State.TIMED_WAITING) {
+        Thread.yield();
+      }
+      action.run();
+    });
+    watcher.setDaemon(true);
+    watcher.start();
   }
 
   @Test

@@ -1,6 +1,7 @@
 package oncegate.internal.core;
 
 import com.fasterxml.jackson.core.JsonGenerator;
+import com.fasterxml.jackson.core.JsonStreamContext;
 import com.fasterxml.jackson.databind.BeanDescription;
 import com.fasterxml.jackson.databind.JavaType;
 import com.fasterxml.jackson.databind.JsonMappingException;
@@ -20,12 +21,15 @@ import com.fasterxml.jackson.databind.ser.std.BeanSerializerBase;
 import java.io.IOException;
 import java.lang.reflect.Field;
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.Iterator;
+import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.Callable;
@@ -34,6 +38,7 @@ import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Supplier;
 import java.util.stream.BaseStream;
 import java.util.stream.Stream;
@@ -72,7 +77,7 @@ final class DeferredWork {
   /** Refuses a declared type of which no value can be a result. */
   void checkType(JavaType type) {
     Class<?> raw = type.getRawClass();
-    if (isFuture(raw) || hasLazyContent(type, Collections.newSetFromMap(new IdentityHashMap<>()))) {
+    if (isFuture(raw) || hasLazyContent(type, newIdentitySet())) {
       throw refusal("the result type " + type.toCanonical() + " only describes work" + REMEDY);
     }
   }
@@ -91,7 +96,7 @@ final class DeferredWork {
         throw refusal(refused.getMessage());
       }
     }
-    if (mayHaveWorkLeft(result, Collections.newSetFromMap(new IdentityHashMap<>()))) {
+    if (mayHaveWorkLeft(result, false, newIdentitySet())) {
       Failure failure = refusal("the result was not read to its end, so its work may not have"
           + " happened: " + error.getMessage());
       failure.initCause(error);
@@ -99,16 +104,24 @@ final class DeferredWork {
     }
   }
 
-  private boolean mayHaveWorkLeft(Object value, Set<Object> seen) {
+  private boolean mayHaveWorkLeft(Object value, boolean isBesideData, Set<Object> seen) {
     if (value == null || !seen.add(value)) {
       return false;
     }
-    Collection<?> parts = partsOf(value);
-    if (parts != null) {
-      return parts.stream().anyMatch(part -> mayHaveWorkLeft(part, seen));
+    try {
+      Collection<?> parts = partsOf(value);
+      if (parts == null) {
+        Class<?> type = value.getClass();
+        boolean isUnfinished = isFuture(type) && !isBesideData && !hasSucceeded(value);
+        return isUnfinished || isDrained(value) || isLazy(type);
+      }
+
+      boolean isRecord = value instanceof Record || value instanceof Map;
+      boolean hasData = isBesideData || isRecord && holdsData(value, newIdentitySet());
+      return parts.stream().anyMatch(part -> mayHaveWorkLeft(part, hasData, seen));
+    } catch (RuntimeException | StackOverflowError unreadable) {
+      return false; // Such as an ORM's lazy collection, whose session has closed.
     }
-    Class<?> type = value.getClass();
-    return isDrained(value) || isLazy(type) || isFuture(type) && !hasSucceeded(value);
   }
 
   /** Returns whether encoding iterates over the value, and so does its work. */
@@ -128,6 +141,8 @@ final class DeferredWork {
       return Arrays.asList(array);
     } else if (value instanceof Optional<?> optional) {
       return optional.stream().toList();
+    } else if (value instanceof AtomicReference<?> reference) {
+      return Collections.singleton(reference.get());
     } else if (value instanceof Record) {
       return Reflection.fields(value.getClass()).stream().map(it -> read(it, value)).toList();
     }
@@ -199,27 +214,61 @@ final class DeferredWork {
     }
   }
 
-  /** Returns whether the value is a bean with a property that is no work. */
-  private boolean hasData(Object owner) throws JsonMappingException {
-    if (owner == null) {
+  /** The items of a list are results of their own, so only beans and maps count. */
+  private boolean isBesideData(JsonStreamContext place) throws JsonMappingException {
+    if (propertiesOf(place.getCurrentValue()).stream().anyMatch(DeferredWork::mayBeData)) {
+      return true;
+    }
+    return Stream.iterate(place, Objects::nonNull, JsonStreamContext::getParent)
+        .filter(JsonStreamContext::inObject)
+        .anyMatch(owner -> holdsData(owner.getCurrentValue(), newIdentitySet()));
+  }
+
+  /** Returns whether the value has anything but functions and futures, at any depth. */
+  private boolean holdsData(Object value, Set<Object> seen) {
+    if (value == null || isFuture(value.getClass()) || !seen.add(value)) {
       return false;
     }
+    try {
+      Collection<?> parts = partsOf(value);
+      if (parts == null && isDrained(value)) {
+        return false; // A look at its elements would do its work.
+      }
+      Collection<?> members = parts == null ? propertiesOf(value) : parts;
+      return members.isEmpty()
+          ? !isFunction(value.getClass())
+          : members.stream().anyMatch(member -> holdsData(member, seen));
+    } catch (JsonMappingException | RuntimeException unreadable) {
+      return true; // It is of the JDK, or an ORM has yet to load it.
+    }
+  }
+
+  /** Returns none unless the value is a bean. */
+  private List<Object> propertiesOf(Object owner) throws JsonMappingException {
+    List<Object> values = new ArrayList<>();
+    if (owner == null) {
+      return values;
+    }
+
     SerializerProvider provider = mapper.getSerializerProviderInstance();
     Iterator<PropertyWriter> properties =
         provider.findValueSerializer(owner.getClass()).properties();
     while (properties.hasNext()) {
       AnnotatedMember member = properties.next().getMember();
       // A virtual property has no member that could be read.
-      boolean isReal = member instanceof AnnotatedField || member instanceof AnnotatedMethod;
-      if (isReal && isData(member.getValue(owner))) {
-        return true;
+      if (member instanceof AnnotatedField || member instanceof AnnotatedMethod) {
+        values.add(member.getValue(owner));
       }
     }
-    return false;
+    return values;
   }
 
-  private static boolean isData(Object value) {
+  private static boolean mayBeData(Object value) {
     return value != null && !isFuture(value.getClass()) && !isFunction(value.getClass());
+  }
+
+  private static <T> Set<T> newIdentitySet() {
+    return Collections.newSetFromMap(new IdentityHashMap<>());
   }
 
   private static Failure refusal(String message) {
@@ -251,7 +300,7 @@ final class DeferredWork {
 
   /**
    * Writes a successful future as the application's mapper does, and refuses other work. In a bean
-   * with data, a function or a future is an offer, such as a refund, and not the work itself.
+   * or a map with data, a function or a future is an offer, such as a refund, and not the work.
    */
   private final class Refusal extends JsonSerializer<Object> {
     @Override
@@ -270,8 +319,7 @@ final class DeferredWork {
     private JsonSerializer<Object> ofAccepted(Object value, JsonGenerator output)
         throws IOException {
       boolean isDone = isFuture(value.getClass()) && hasSucceeded(value);
-      Object owner = output.getOutputContext().getCurrentValue();
-      if (!isDone && (isLazy(value.getClass()) || !hasData(owner))) {
+      if (!isDone && (isLazy(value.getClass()) || !isBesideData(output.getOutputContext()))) {
         throw new Refused(value);
       }
       return mapper.getSerializerProviderInstance().findValueSerializer(value.getClass(), null);
