@@ -13,8 +13,10 @@ type Members = Record<PropertyKey, unknown>;
 type State = "pending" | "rejected" | { value: unknown };
 
 interface Part {
-  kind: "data" | "instance" | "promise" | { lazy: string };
+  kind: "data" | "empty list" | "instance" | "promise" | { lazy: string };
   value: unknown;
+  /** The outermost object or map around the value. The items of a list do not belong together. */
+  record?: object;
 }
 
 /** Says why this function can only return deferred work, if that is so. */
@@ -23,8 +25,12 @@ export function refusalOfWork(work: unknown): string | undefined {
   return "the work is a generator function, so calling it runs nothing; use an async function";
 }
 
-/** Says which deferred work is in this result. */
-export async function refusalOfResult(result: unknown): Promise<string | undefined> {
+/** Says which deferred work is in this result. A result that cannot be read shows none. */
+export function refusalOfResult(result: unknown): Promise<string | undefined> {
+  return search(result).catch(() => undefined);
+}
+
+async function search(result: unknown): Promise<string | undefined> {
   // Deeper in a result, functions are methods or settings.
   const items: unknown[] = Array.isArray(result) ? Object.values(result) : [result];
   const isFunction = (item: unknown): boolean => typeof item === "function";
@@ -33,20 +39,25 @@ export async function refusalOfResult(result: unknown): Promise<string | undefin
   // An instance or a promise's value counts only if it has nothing but work. With data, its fields
   // are its own business, such as the promise of a lazy relation.
   const whole = [result];
-  const roots = new Set<unknown>([whole]);
-  for (const root of roots) {
+  const roots = new Map<unknown, Part["record"]>([[whole, undefined]]);
+  for (const [root, outerRecord] of roots) {
     if (root !== whole && hasData(root)) continue;
-    const promises: Members[] = [];
-    for (const { kind, value } of partsOf(root, root !== whole)) {
-      if (kind === "promise") promises.push(value as Members);
-      else if (kind === "instance") roots.add(value);
-      else if (kind !== "data") return refusal(kind.lazy);
+    const promises: Part[] = [];
+    for (const part of partsOf(root, root !== whole, outerRecord)) {
+      if (part.kind === "promise") promises.push(part);
+      else if (part.kind === "instance") roots.set(part.value, part.record);
+      else if (typeof part.kind === "object") return refusal(part.kind.lazy);
     }
 
-    const states = await Promise.all(promises.map(stateOf));
-    if (states.includes("pending")) return refusal("a pending promise");
+    const states = await Promise.all(promises.map(({ value }) => stateOf(value as Members)));
+    const pending = promises.filter((_, index) => states[index] === "pending");
+    const records = new Set(pending.map(({ record }) => record));
+    if (![...records].every(isRecordWithData)) return refusal("a pending promise");
     if (states.includes("rejected") && !hasData(result)) return refusal("a rejected promise");
-    for (const state of states) if (typeof state === "object") roots.add(state.value);
+
+    for (const [index, state] of states.entries()) {
+      if (typeof state === "object") roots.set(state.value, promises[index].record);
+    }
   }
   return undefined;
 }
@@ -56,15 +67,31 @@ function hasData(root: unknown): boolean {
   return false;
 }
 
+/** Beside data, a promise is something that goes on, such as a mail, and not the work itself. */
+function isRecordWithData(record: Part["record"]): boolean {
+  for (const { kind } of partsOf(record, true)) {
+    if (kind === "data" || kind === "empty list") return true;
+  }
+  return false;
+}
+
 /** Yields what is in the collections and plain objects of a value, and perhaps in its instances. */
-function* partsOf(root: unknown, opensInstances: boolean): Generator<Part> {
-  const reached = new Set([root]);
-  for (const value of reached) {
+function* partsOf(root: unknown, opensInstances: boolean, outerRecord?: object): Generator<Part> {
+  const reached = new Map([[root, outerRecord]]);
+  for (const [value, record] of reached) {
     if (value === null || value === undefined || typeof value === "function") continue;
     try {
       const kind = kindOf(value);
-      if (kind && !(kind === "instance" && opensInstances)) yield { kind, value };
-      else for (const member of membersOf(value)) reached.add(member);
+      if (kind && !(kind === "instance" && opensInstances)) {
+        yield { kind, value, record };
+        continue;
+      }
+
+      const isList = Array.isArray(value) || tagOf(value) === "Set";
+      const innerRecord = record ?? (isList ? undefined : value);
+      for (const member of membersOf(value)) {
+        if (!reached.has(member)) reached.set(member, innerRecord);
+      }
     } catch {
       // A proxy may refuse unknown names. Its JSON form decides whether it can be stored.
       yield { kind: "data", value };
@@ -72,7 +99,7 @@ function* partsOf(root: unknown, opensInstances: boolean): Generator<Part> {
   }
 }
 
-/** Returns nothing for a collection or a plain object. */
+/** Returns nothing for a collection or a plain object that must be opened. */
 function kindOf(value: NonNullable<unknown>): Part["kind"] | undefined {
   if (typeof value !== "object" || ArrayBuffer.isView(value)) return "data";
   if (has(value, "then")) return "promise";
@@ -81,7 +108,8 @@ function kindOf(value: NonNullable<unknown>): Part["kind"] | undefined {
   const lazy = lazyKindOf(value as Members);
   if (lazy) return { lazy };
 
-  if (Array.isArray(value) || isSetOrMap(value)) return undefined;
+  if (Array.isArray(value)) return value.length ? undefined : "empty list";
+  if (isSetOrMap(value)) return undefined;
   const prototype = Object.getPrototypeOf(value) as object | null;
   return prototype && Object.getPrototypeOf(prototype) ? "instance" : undefined;
 }

@@ -46,6 +46,12 @@ export interface IdempotencyOptions {
   journal?: DeclaredJournal;
   /** Whole paths, such as `"POST /api/orders/{id}/pay"`, whose handlers begin an attempt. */
   routes?: readonly string[];
+  /**
+   * Whether to look for the records that 0.10.0 has made behind serverless-http; true by default.
+   * A new request without a body or scope can look like one of those, and another request with its
+   * key then gets its response. So set `false` unless such records are still within retention.
+   */
+  legacyRecords?: boolean;
 }
 
 /** A request that may need a claim. */
@@ -55,6 +61,8 @@ interface Exchange {
   next: NextFunction;
   /** The headers before the middleware has removed any. */
   received: HeaderLines;
+  /** An earlier middleware has sent the head, and has still passed the request on. */
+  wasAnswered: boolean;
   timeouts: TimeoutWatch;
   keyless: KeylessTargets;
 }
@@ -67,7 +75,8 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
   if (typeof options?.caller !== "function") {
     throw new TypeError("idempotency() needs a caller function that names the authenticated user");
   }
-  const { caller, journal } = options;
+  const { caller, journal, legacyRecords = true } = options;
+  if (typeof legacyRecords !== "boolean") throw new TypeError("legacyRecords must be a boolean");
   checkDeclared(journal);
   if (options.routes && !journal) throw new TypeError("routes needs the option journal");
   const routes = journal && new Routes(options.routes);
@@ -86,14 +95,21 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
     scopeOf(res).header = undefined;
     if (mayNeedClaim) {
       const declared = routes?.has(req.method, req.originalUrl) ? journal : undefined;
-      const timeouts = new TimeoutWatch(req, res);
-      const exchange = { req, res, next: keepingReadable(req, next), received, timeouts, keyless };
-      track(protocol, () => protect(protocol, { caller, journal: declared }, exchange)).catch(next);
+      const settings = { caller, journal: declared, legacyRecords };
+      const exchange: Exchange = {
+        req,
+        res,
+        next: keepingReadable(req, next),
+        received,
+        wasAnswered: res.headersSent,
+        timeouts: new TimeoutWatch(req, res),
+        keyless,
+      };
+      track(protocol, () => protect(protocol, settings, exchange)).catch(next);
       return;
     }
-    if (["PUT", "DELETE"].includes(req.method) && "idempotency-key" in req.headers) {
-      res.setHeader("idempotency-status", "ignored");
-    }
+    const isIgnored = ["PUT", "DELETE"].includes(req.method) && "idempotency-key" in req.headers;
+    if (isIgnored && !res.headersSent) res.setHeader("idempotency-status", "ignored");
     proceed(req, res, next);
   };
 }
@@ -129,7 +145,7 @@ function logLateFailure(error: unknown, req: Request, res: Response): void {
 
 async function protect(
   protocol: Protocol,
-  { caller, journal }: IdempotencyOptions,
+  { caller, journal, legacyRecords }: IdempotencyOptions,
   exchange: Exchange,
 ): Promise<void> {
   const { req, res, next, received, timeouts } = exchange;
@@ -140,7 +156,7 @@ async function protect(
     method: req.method,
     target: asReceived(req.originalUrl),
   };
-  const formerly = formerlySent(req, exchange.keyless);
+  const formerly = legacyRecords && formerlySent(req, exchange.keyless);
   const message = await peekRequest(req, received);
   const journal_database = journal && (await declare(journal));
   if (isOvertaken(exchange)) return giveUp(exchange);
@@ -164,6 +180,8 @@ async function protect(
   };
   const run = async (lease: Lease): Promise<Verdict> => {
     await execute(lease, journal !== undefined, exchange);
+    // The held response cannot follow a head that was sent earlier, so the client must not wait.
+    if (exchange.wasAnswered && !res.writableEnded) res.destroy();
     return "executed";
   };
 
@@ -173,14 +191,14 @@ async function protect(
   if (decision === "executed") return timeouts.ignoreSecondResponse();
   if (isOvertaken(exchange)) return giveUp(exchange);
   if (decision.state === "respond") return respond(res, decision.response);
-  setHeaders(res, decision.headers);
+  if (!exchange.wasAnswered) setHeaders(res, decision.headers);
   timeouts.markFailuresAsUnknown();
   proceed(req, res, next, decision.journal);
 }
 
 /** A timeout layer has taken the request over, so `next` would no longer reach its handler. */
-function isOvertaken({ res, timeouts }: Exchange): boolean {
-  return res.headersSent || timeouts.hasFired;
+function isOvertaken({ res, wasAnswered, timeouts }: Exchange): boolean {
+  return (res.headersSent && !wasAnswered) || timeouts.hasFired;
 }
 
 /** Answers an overtaken request if nobody has yet, because a timeout's listener might only log. */
@@ -198,9 +216,9 @@ function proceed(req: Request, res: Response, next: NextFunction, header?: strin
 
 /** Runs the handlers and withholds their response until it is durable. */
 async function execute(lease: Lease, isDeclared: boolean, exchange: Exchange): Promise<void> {
-  const { req, res, next, timeouts } = exchange;
-  // Node.js discards the unread body when the client disconnects.
-  if (hasClientLeft(req)) return lease.release();
+  const { req, res, next, wasAnswered, timeouts } = exchange;
+  // Node.js discards the unread body of a client that has left. An answered one will not retry.
+  if (hasClientLeft(req) && !wasAnswered) return lease.release();
   if (isOvertaken(exchange)) return lease.release().then(() => giveUp(exchange));
 
   Object.assign(req.headers, Object.fromEntries(lease.claimed.headers ?? []));
@@ -208,7 +226,8 @@ async function execute(lease: Lease, isDeclared: boolean, exchange: Exchange): P
   const held = holdResponse(res, lease.grant.signal);
   timeouts.markFailuresAsUnknown();
   proceed(req, res, next, lease.grant.journal);
-  const own = await held.response;
+  // After an earlier answer, the handlers need not respond, so only the lease limits the wait.
+  const own = await (wasAnswered ? Promise.race([held.response, lossOf(lease)]) : held.response);
 
   // Code that has no journal at all must keep the limit on its resends.
   const scope = scopeOf(res);
@@ -233,6 +252,10 @@ async function execute(lease: Lease, isDeclared: boolean, exchange: Exchange): P
     .catch((error: unknown) => failure(error, 504, "outcome-unknown", "unknown"));
   if (decision.state === "pass") held.forward(decision.headers);
   else held.replace(() => respond(res, decision.response));
+}
+
+function lossOf({ grant }: Lease): Promise<null> {
+  return new Promise((resolve) => grant.signal.addEventListener("abort", () => resolve(null)));
 }
 
 function encode(body: Buffer): string | null {

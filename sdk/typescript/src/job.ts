@@ -182,12 +182,12 @@ async function runWork(
 ): Promise<Encoded> {
   const scope: Scope = { header: lease.grant.journal, hasEnded: () => !jobScopes.has(lease.grant) };
   jobScopes.set(lease.grant, scope);
-  let verdict: Verdict;
-  try {
-    verdict = await judge(await ambient.enter(scope, () => work(lease.grant)), serializer);
-  } catch (error) {
-    verdict = { effect: classify(error, policy), error };
-  }
+  // Only the work's own errors may reach the rules.
+  const start = async (): Promise<unknown> => await ambient.enter(scope, () => work(lease.grant));
+  let verdict = await start().then(
+    (result) => judge(result, serializer),
+    (error: unknown): Verdict => ({ effect: classify(error, policy), error }),
+  );
   jobScopes.delete(lease.grant);
 
   const isKnown = verdict.effect === "result" || verdict.effect === "final";

@@ -150,14 +150,13 @@ export function track<T>({ running }: Protocol, start: () => Promise<T>): Promis
   return running ? running.track(start) : start();
 }
 
-/** Gives running work a last chance to store its outcome, and unused claims to be released. */
+/** Waits for the outcomes of the work now running, and for the release of unused claims. */
 export async function drain({ recovery, running, requestTimeoutMs }: Protocol): Promise<void> {
   const deadline = performance.now() + 2 * requestTimeoutMs;
   const release = (): Promise<void> => recovery.wait(undefined, deadline).catch(() => undefined);
-  do {
-    const ended = Promise.allSettled(running?.others() ?? []);
-    // Work that outlasts the deadline must not cost the unused claims their chance.
-    await Promise.all([release(), until(deadline, ended)]);
-  } while (running?.others().length && performance.now() < deadline);
+  const ended = Promise.allSettled(running?.others() ?? []);
+
+  // Work that outlasts the deadline must not cost the unused claims their chance.
+  await Promise.all([release(), until(deadline, ended)]);
   await release();
 }

@@ -19,6 +19,18 @@ function newStorage(): AsyncLocalStorage<Execution[]> | undefined {
 /** The executions in whose work the current code runs. */
 const enclosing = newStorage();
 
+/** The number of executions of all clients, which share that storage. */
+let activeCount = 0;
+
+/** Before Node.js 24, a storage slows every promise of the process until it is disabled. */
+function disableStorage(): void {
+  try {
+    enclosing?.disable();
+  } catch {
+    // Some other runtimes implement only a part of the class.
+  }
+}
+
 export class Running {
   readonly #executions = new Set<Execution>();
 
@@ -26,11 +38,14 @@ export class Running {
     const execution: Execution = {};
     const outer = (enclosing?.getStore() ?? []).filter(({ hasEnded }) => !hasEnded);
     this.#executions.add(execution);
+    activeCount++;
+
     const ended = enclosing ? enclosing.run([...outer, execution], start) : start();
     execution.ended = ended;
     return ended.finally(() => {
       execution.hasEnded = true;
       this.#executions.delete(execution);
+      if (--activeCount === 0) disableStorage();
     });
   }
 

@@ -2,7 +2,8 @@
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
-import { createServer } from "node:http";
+import { once } from "node:events";
+import { createServer, request } from "node:http";
 import { createRequire } from "node:module";
 import { test, type TestContext } from "node:test";
 
@@ -169,6 +170,74 @@ test("a response past the middleware leaves the outcome unknown", async (context
   assert.match(await (await send()).text(), /outcome-indeterminate/);
 });
 
+const acknowledge: RequestHandler = (_, res, next) => {
+  res.sendStatus(200);
+  next();
+};
+
+for (const [method, path, hasKey] of [
+  ["POST", "/pay", false],
+  ["POST", "/pay", true],
+  ["POST", "/shadow", true],
+  ["PUT", "/pay", true],
+] as const) {
+  const name = `${method} ${path} ${hasKey ? "with" : "without"} a key`;
+  test(`${name} runs after an earlier answer`, { timeout: 20_000 }, async (context) => {
+    const handled = gate();
+    let body: unknown;
+    const app = newApp().use(express.json(), acknowledge, guard(), (req, res) => {
+      body = req.body;
+      handled.open();
+      res.end();
+    });
+    const origin = await listen(context, createServer(app));
+
+    // The connection ends with the answer, which must not pass for a client that has given up.
+    const key = hasKey ? { "idempotency-key": randomUUID() } : {};
+    const headers = { ...JSON_TYPE, ...key, connection: "close" };
+    const sent = request(origin + path, { method, headers }).end("[7]");
+    const [response] = await once(sent, "response");
+    await handled.opened;
+    assert.deepEqual([response.resume().statusCode, body], [200, [7]]);
+  });
+}
+
+test("an answered request runs once for its key", { timeout: 20_000 }, async (context) => {
+  let runs = 0;
+  const [handled, refused] = [gate(), gate()];
+  const app = newApp().use(express.json(), acknowledge, guard(), (_, res) => {
+    runs++;
+    void setImmediate(() => res.end());
+    handled.open();
+  });
+  // eslint-disable-next-line @typescript-eslint/no-unused-vars -- Express counts the parameters
+  app.use(((_error, _req, _res, _next) => refused.open()) as ErrorRequestHandler);
+  const send = await serve(context, app);
+
+  await Promise.all([send(), handled.opened]);
+  await Promise.all([send(), refused.opened]);
+  assert.equal(runs, 1);
+});
+
+test("a response during the claim abandons the request", async (context) => {
+  let runs = 0;
+  let answer: (() => unknown) | undefined;
+  const client = clientWith(() => answer?.());
+  const app = newApp().use((req, res, next) => {
+    answer = req.query.late ? () => res.headersSent || res.sendStatus(503) : undefined;
+    next();
+  });
+  app.use(guard(client), (_, res) => res.status(201).json(++runs));
+  const origin = await listen(context, createServer(app));
+
+  const keyed = { "idempotency-key": randomUUID() };
+  for (const headers of [{}, keyed]) {
+    assert.equal((await fetch(`${origin}/pay?late=1`, { method: "POST", headers })).status, 503);
+    await client.close();
+  }
+  assert.equal(runs, 0);
+});
+
 test("a failure after the response is logged with its key", async (context) => {
   const log = context.mock.method(console, "error", () => undefined);
   const app = newApp().use(guard(), (req, res) => {
@@ -196,6 +265,20 @@ test("close waits for work, but not beyond its limit", async () => {
   assert.ok(performance.now() - before > 790);
   mayEnd.open();
   await job;
+});
+
+test("close does not wait for later work", { timeout: 20_000 }, async () => {
+  // A wait for the limit would outlast the test.
+  const client = new Client(endpoint, { apiKey: "dev", requestTimeoutMs: 15_000 });
+  const [earlierMayEnd, laterMayEnd] = [gate(), gate()];
+  const earlier = client.run("jobs", randomUUID(), 1, () => earlierMayEnd.opened);
+  const closed = client.close();
+  const later = client.run("jobs", randomUUID(), 1, () => laterMayEnd.opened);
+
+  earlierMayEnd.open();
+  await Promise.all([earlier, closed]);
+  laterMayEnd.open();
+  await later;
 });
 
 test("close inside work or a handler waits only for other work", async (context) => {
@@ -332,6 +415,28 @@ test("new keys behind serverless-http are scoped by their headers", async () => 
     replies.push(await shop.send("/by-account", order, { "x-account": account }));
   }
   assert.deepEqual(replies, ["1", "2", "3", "1", "2", "3"]);
+});
+
+test("without legacy records, a key in the path is compared and scoped", async () => {
+  let refunds = 0;
+  const options = { caller: () => "alice", legacyRecords: false };
+  const app = newApp().use(idempotency(clientWith(), options), (_, res) => res.json(++refunds));
+  const invoke = lambda("serverless-http", app);
+  const path = `/charges/${randomUUID()}/refund`;
+  const send = async (headers: object, body: string): Promise<unknown> => {
+    const reply = await invoke(path, headers, body);
+    return reply.statusCode === 200 ? reply.body : reply.statusCode;
+  };
+
+  assert.deepEqual([await send({}, ""), await send({}, "")], ["1", "1"]);
+  assert.equal(await send(JSON_TYPE, '{"amount":5}'), 422);
+  const otherAccount = { "x-account": "b" };
+  assert.deepEqual([await send(otherAccount, ""), await send(otherAccount, "")], ["2", "2"]);
+});
+
+test("the option for legacy records takes no text", () => {
+  const options = { caller: () => "alice", legacyRecords: "false" as never };
+  assert.throws(() => idempotency(clientWith(), options), /legacyRecords/);
 });
 
 test("a request is not held up by its own record", async () => {

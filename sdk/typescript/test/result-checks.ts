@@ -1,11 +1,12 @@
 /** Which results and errors of the work decide its key. None of this needs a cluster. */
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { createServer } from "node:http";
 import { Readable } from "node:stream";
 import { test } from "node:test";
 
-import { IndeterminateError, SerializationError } from "oncegate";
+import { IndeterminateError, NotReplayableError, SerializationError } from "oncegate";
 import { type Adapter, BlockedError, Journal } from "oncegate/journal";
 import { InMemoryClient } from "oncegate/testing";
 import { defer, firstValueFrom } from "rxjs";
@@ -66,6 +67,9 @@ const DEFERRED: Record<string, () => unknown> = {
   "a set of Observables": () => new Set([defer(pay)]),
   "a map of promises": () => new Map([["a", pending()]]),
   "a nested Observable": () => ({ transfers: [{ id: 1, sent: defer(pay) }] }),
+  "an object with only promises": () => ({ id: null, a: Promise.resolve(1), b: [pending()] }),
+  "a promise after data in a list": () => [{ id: 1 }, pending()],
+  "a generator beside data and a promise": () => ({ id: 1, mail: pending(), paid: payAll() }),
   "an Observable beside a value without JSON": () => [1n, defer(pay)],
 };
 
@@ -106,6 +110,19 @@ const FINISHED: Record<string, [() => unknown, unknown]> = {
     () => ({ id: 1, mails: [Promise.reject(new Error("bounced"))] }),
     { id: 1, mails: [{}] },
   ],
+  "a pending promise beside data": [() => ({ id: 1, mail: pending() }), { id: 1, mail: {} }],
+  "pending promises deeper in an object with data": [
+    () => [{ order: { id: 1 }, mails: [pending()], batch: new Batch(pending()) }],
+    [{ order: { id: 1 }, mails: [{}], batch: { items: {} } }],
+  ],
+  "a pending promise beside an empty list": [
+    () => ({ orders: [], mail: pending() }),
+    { orders: [], mail: {} },
+  ],
+  "a map with data and a pending promise": [
+    () => new Map<string, unknown>().set("id", 1).set("mail", pending()),
+    {},
+  ],
   "promises of data": [() => [Promise.resolve({ id: 1, settled: pending() })], [{}]],
   "an instance with fulfilled promises": [() => new Batch([pay()]), { items: [{}] }],
   "an instance with an entity": [
@@ -136,6 +153,65 @@ for (const [name, [work, stored]] of Object.entries(FINISHED)) {
     }
   });
 }
+
+test("a step records a pending promise beside data", async () => {
+  for (const kind of ["call", "callOnce", "transaction"] as const) {
+    const attempt = await journal.beginHeader(null);
+    const result = await attempt[kind]("pay", () => ({ id: 1, mail: pending() }));
+    assert.deepEqual(result, { id: 1, mail: {} });
+  }
+});
+
+test("an error from reading the result reaches no rule", async () => {
+  const unloaded = (): never => {
+    throw new RangeError("the session has closed");
+  };
+  const work = (): unknown => Object.defineProperty([], 0, { enumerable: true, get: unloaded });
+  for (const rules of [{ releaseOn: [RangeError] }, { finalOn: [RangeError] }]) {
+    const client = new InMemoryClient();
+    await assert.rejects(client.run("jobs", 1, 1, work, rules), SerializationError);
+    await assert.rejects(client.run("jobs", 1, 1, pay), NotReplayableError);
+  }
+
+  const attempt = await journal.beginHeader(null);
+  await assert.rejects(attempt.callOnce("pay", work, { finalOn: [RangeError] }), BlockedError);
+
+  const client = new InMemoryClient();
+  await assert.rejects(client.run("jobs", 1, 1, unloaded, { releaseOn: [RangeError] }), RangeError);
+  assert.equal(await client.run("jobs", 1, 1, () => "again"), "again");
+});
+
+test("async hooks are on only while some client has a run", () => {
+  // The test runner turns the hooks on, so this needs a process of its own.
+  const program = `
+    import { executionAsyncId } from "node:async_hooks";
+    import { InMemoryClient } from "oncegate/testing";
+
+    async function hasHooks() {
+      await new Promise(setImmediate);
+      const before = executionAsyncId();
+      await null;
+      return executionAsyncId() !== before;
+    }
+
+    const [client, other] = [new InMemoryClient(), new InMemoryClient()];
+    await client.run("jobs", 1, 1, () => 1);
+    const afterRun = await hasHooks();
+
+    await client.runBatch("jobs", [{ key: 2, payload: 1 }], () => Promise.reject(new Error()));
+    const afterBatch = await hasHooks();
+
+    // Unless it recognizes its own work, this call waits for a limit that outlasts the test.
+    client.protocol.requestTimeoutMs = 600_000;
+    await client.run("jobs", 3, 1, async () => {
+      await other.run("jobs", 1, 1, () => 1);
+      await client.close();
+    });
+    console.log(afterRun, afterBatch, await hasHooks());`;
+  const options = { encoding: "utf8", timeout: 60_000 } as const;
+  const output = execFileSync(process.execPath, ["--input-type=module", "-e", program], options);
+  assert.equal(output.trim(), "false false false");
+});
 
 test("a cycle still completes the key", async () => {
   const cycle: unknown[] = [];
