@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Installs .NET, and builds tests/programs/aspnet as ONCEGATE_TOOLS/aspnet/app/Shop.dll.
+# Installs .NET in ONCEGATE_TOOLS/aspnet/sdk, and builds a project of tests/programs into
+# ONCEGATE_TOOLS/NAME/app, where NAME is the last part of its path.
 #
-# usage: scripts/programs/aspnet.sh
+# usage: scripts/programs/aspnet.sh [PROJECT]     (default: aspnet)
 set -euo pipefail
-cd "$(dirname "$0")/../../tests/programs/aspnet"
-target=$ONCEGATE_TOOLS/aspnet
-wanted=$(cksum Program.cs Shop.csproj)
+cd "$(dirname "$0")/../../tests/programs/${1:-aspnet}"
+target=$ONCEGATE_TOOLS/${PWD##*/} sdk=$ONCEGATE_TOOLS/aspnet/sdk
+wanted=$(cksum Program.cs ./*.csproj)
 [[ ! -f $target/installed || $(<"$target/installed") != "$wanted" ]] || exit 0
-dotnet=$target/sdk/lib/dotnet/dotnet
-[[ -x $dotnet ]] || micromamba create --quiet -y -p "$target/sdk" -c conda-forge dotnet=10.0.100
+dotnet=$sdk/lib/dotnet/dotnet
+[[ -x $dotnet ]] || micromamba create --quiet -y -p "$sdk" -c conda-forge dotnet=10.0.100
 
 export DOTNET_CLI_TELEMETRY_OPTOUT=1 DOTNET_NOLOGO=1 DOTNET_CLI_HOME=$target/home
 export DOTNET_CLI_WORKLOAD_UPDATE_NOTIFY_DISABLE=1 DOTNET_GENERATE_ASPNET_CERTIFICATE=false

@@ -4,13 +4,8 @@
 #
 # usage: scripts/programs/kerberos.sh
 set -euo pipefail
-missing=()
-for package in apache2-bin libapache2-mod-auth-gssapi gss-ntlmssp krb5-{admin-server,kdc,user}; do
-    status=$(dpkg-query --show --showformat '${db:Status-Status}' "$package" 2>/dev/null) || true
-    [[ $status == installed ]] || missing+=("$package")
-done
-if ((${#missing[@]})); then
-    echo "run: apt-get install --no-install-recommends ${missing[*]}" >&2
+packages=(apache2-bin libapache2-mod-auth-gssapi gss-ntlmssp krb5-{admin-server,kdc,user})
+if ! "$(dirname "$0")/debian.sh" "${packages[@]}"; then
     echo "The tests start their own servers, so disable krb5-kdc and krb5-admin-server." >&2
     exit 1
 fi
