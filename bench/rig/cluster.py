@@ -47,6 +47,8 @@ class Setup:
     own_settings: Mapping[int, Mapping[str, object]] = field(default_factory=dict)  # By process.
     has_own_api: bool = False  # The case starts the API, in place of the rig's.
 
+    # Starts with the policy of `policy init` and these further defaults. `policy` is appended.
+    first_policy: Mapping[str, object] | None = None
     policy: str | None = None  # Replaces the policy that the next four fields describe.
     respond: str = "durable"
     lease_seconds: int = 10
@@ -259,7 +261,11 @@ class Cluster(Store):
 
     async def _init(self) -> None:
         setup = self.setup
-        (self.folder / "policy.toml").write_text(files.with_admin(setup.policy or self._policy()))
+        policy = setup.policy or self._policy()
+        if setup.first_policy is not None:
+            first = await self.cli(1, *files.POLICY_INIT)
+            policy = files.with_defaults(first, setup.first_policy) + (setup.policy or "")
+        (self.folder / "policy.toml").write_text(files.with_admin(policy))
 
         options = ["--dir=nodes" if setup.is_plain else "--folders", "--policy=policy.toml"]
         options += [f"--data-dir={self.folder}/data", f"--upstream=http://{api.HOST}:{api.PORT}"]

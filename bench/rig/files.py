@@ -5,11 +5,15 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from .native import ROOT
-
 # Nothing outside the rig can reach its networks.
 API_KEY = "client"
 ADMIN_TOKEN = "operator"
+
+# The guide's command. Under its policy, any credential belongs to the tenant `app`.
+POLICY_INIT = (
+    *("policy", "init", "-", "--session-cookie=sessionid"),
+    *("--money=POST /payments", "--reference=/order_id"),
+)
 
 
 def _digest(secret: str) -> str:
@@ -26,10 +30,8 @@ def operation(match: str, **settings: object) -> str:
     return "\n[[operation]]\n" + toml({"match": match, **settings})
 
 
-def first_policy(**defaults: object) -> str:
-    """The README's policy, with further defaults. Any credential belongs to the tenant `app`."""
-    policy = (ROOT / "README.md").read_text().split("```toml\n")[1].split("```")[0]
-    return "\n" + policy.replace("[defaults]\n", f"[defaults]\n{toml(defaults)}")
+def with_defaults(policy: str, defaults: Mapping[str, object]) -> str:
+    return policy.replace("\n[defaults]\n", f"\n[defaults]\n{toml(defaults)}")
 
 
 def with_admin(policy: str) -> str:

@@ -1,7 +1,7 @@
 """Sends payments through the shipped load balancers while a region fails, and prints a table.
 
 Each load balancer has two streams of clients: one reaches it directly, and one through a global
-load balancer. The cluster has the README's policy.
+load balancer. The cluster has the guide's policy.
 """
 
 import argparse

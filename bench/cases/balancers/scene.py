@@ -7,7 +7,7 @@ clients, because they stand outside the region that fails.
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from rig import api, files
+from rig import api
 from rig.clients import Clients, Load
 from rig.cluster import GATEWAY_PORT, Cluster, Setup
 from rig.network import subnet
@@ -36,7 +36,7 @@ def setup() -> Setup:
         own[process]["gateway.upstream_backup"] = f"http://{subnet('B')}.254:{api.PORT}"
 
     return Setup(
-        policy=files.first_policy(),
+        first_policy={},
         standalone_gateways=standalone,
         keeps_node_gateways=True,
         has_own_api=True,

@@ -12,13 +12,13 @@ from rig.cluster import PLAIN, Setup
 from .scene import Kind, Scene
 
 # Its clients wait for as long as the API may take.
-FIRST_POLICY = files.first_policy(answer_within="70s")
-FIRST_POLICY += files.operation("POST /reports", max_snapshot="1MiB")
+DEFAULTS = {"answer_within": "70s"}
+REPORTS = files.operation("POST /reports", max_snapshot="1MiB")
 
-NODE = replace(PLAIN, nodes=1, has_own_api=True, policy=FIRST_POLICY)
+NODE = replace(PLAIN, nodes=1, has_own_api=True, first_policy=DEFAULTS, policy=REPORTS)
 SMALL = Limits(memory_bytes=256 * MIB)
 SMALL_NODE = replace(NODE, limits={1: SMALL})
-TWO_TENANTS = replace(SMALL_NODE, policy=FIRST_POLICY + files.tenant())
+TWO_TENANTS = replace(SMALL_NODE, policy=REPORTS + files.tenant())
 
 PAYMENT = Kind("/payments", is_stuck=False)
 OTHER_TENANTS_PAYMENT = replace(PAYMENT, caller=files.API_KEY)

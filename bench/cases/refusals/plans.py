@@ -28,7 +28,7 @@ class Plan:
     load: Load = PAYMENTS
     regions: str = "ABC"  # Where the clients are.
     is_one_region: bool = False
-    has_tenants: bool = True  # Otherwise the policy is the README's.
+    has_tenants: bool = True  # Otherwise the policy is that of `policy init`.
     mebibytes: int = 0  # The memory limit of the node in region A.
     bodies: str | None = None  # Sets `memory.bodies`.
     idle_seconds: int = 0  # Passes without any request after the first step.
@@ -36,9 +36,10 @@ class Plan:
     def setup(self) -> Setup:
         tenants = files.tenant() + files.tenant("other", OTHER_KEY)
         payments = files.operation("POST /payments", money=True)
-        policy = tenants + payments if self.has_tenants else files.first_policy()
+        policy = tenants + payments if self.has_tenants else ""
         policy += files.operation("POST /exports", max_snapshot="1MiB")
         return Setup(
+            first_policy=None if self.has_tenants else {},
             policy=policy,
             is_one_region=self.is_one_region,
             limits={1: Limits(memory_bytes=self.mebibytes * MIB)} if self.mebibytes else {},

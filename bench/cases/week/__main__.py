@@ -1,6 +1,6 @@
 """Times a lookup, a rebuild, a restore, and payments while keys expire, at two sizes of a cluster.
 
-Three nodes under the README's policy get --keys keys through their gateways, and three others a
+Three nodes under the guide's policy get --keys keys through their gateways, and three others a
 tenth of that. The keys that expire belong to one more route, whose retention is --seconds. They
 expire as fast as the nodes could store them. A million keys need about 8 GB of disk.
 """

@@ -1,4 +1,4 @@
-"""Three nodes under the README's policy, with encryption, a backup and realistic responses."""
+"""Three nodes under the guide's policy, with encryption, a backup and realistic responses."""
 
 import asyncio
 import itertools
@@ -42,8 +42,9 @@ class Shop(Cluster):
             short_retention=True,
             retry_budget={"attempts": 1, "max_backoff": "500ms"},
         )
-        policy = files.first_policy() + expiring
-        setup = replace(PLAIN, policy=policy, has_own_api=True, init_flags=("--encrypt",))
+        setup = replace(
+            PLAIN, first_policy={}, policy=expiring, has_own_api=True, init_flags=("--encrypt",)
+        )
         super().__init__(binary, site, setup)
         self._bodies = itertools.cycle(responses.bodies(responses.objects(None), 800))
 
