@@ -17,7 +17,7 @@ trap 'rm -rf "$work"' EXIT
 tree=$work/tree
 
 # The release's programs, the pages whose code they run, and the scripts that build and run them.
-released=(docs examples tests/manual scripts/sdk.sh scripts/ci/{sdk-build,test-manual,test-tools,java-libraries}.sh
+released=(README.md docs examples tests/manual scripts/sdk.sh scripts/ci/{sdk-build,test-manual,test-tools,java-libraries}.sh
     sdk/{tests,rust/examples,typescript/{examples,test},{go,java,python,rust,typescript}/README.md})
 
 if ! git -C "$root" cat-file -e "$release" 2>/dev/null; then

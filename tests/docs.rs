@@ -221,11 +221,20 @@ fn default_policy_accepts_the_callers_of_dev() {
 /// The README's sample uses the default directory, whose responses would be replayed.
 #[test]
 fn examples_with_an_upstream_have_their_own_data_directory() {
-    let text = read("README.md") + &read("docs/journal/tutorial.md");
+    let text = read("docs/start/quickstart.md") + &read("docs/journal/tutorial.md");
     let commands: Vec<_> = text.lines().filter(|line| line.contains("dev --upstream")).collect();
     let directories: BTreeSet<_> =
         commands.iter().filter_map(|line| Some(line.split_once("--data-dir ")?.1)).collect();
     assert!(!commands.is_empty() && directories.len() == commands.len(), "{commands:#?}");
+}
+
+/// A newcomer reads these two before their first replay.
+#[test]
+fn first_pages_are_short() {
+    for page in ["README.md", "docs/start/quickstart.md"] {
+        let words = read(page).split_whitespace().count();
+        assert!(words <= 700, "{page} has {words} words; move something to a later page");
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-"""The README's plot of the latency in each region, and its sentences about the other results."""
+"""The README's sentence about speed, and the plot and sentences that open the benchmarks."""
 
 import re
 from html import escape
@@ -60,22 +60,12 @@ def _listed(items: list[str]) -> str:
     return f"{', '.join(items[:-1])} and {items[-1]}"
 
 
-def _throughput() -> str:
+def speed() -> str:
     peers = [
         f"{suite_tables.against('oncegate', peer).split()[0]} times that of {title}"
         for peer, title in suite_tables.PEERS.items()
     ]
-    text = (
-        "On three nodes, the binary of `cargo build --release` claims and completes keys at a rate "
-        f"of {_listed(peers)}."
-    )
-    if "baseline" in suite_tables.builds_in("stores"):
-        gain = suite_tables.against("baseline", "oncegate").split()[0]
-        text += (
-            f" The packages have a [tuned build](docs/benchmarks.md), which is {gain} times "
-            "as fast."
-        )
-    return text
+    return f"On three nodes, a release build stores keys at a rate of {_listed(peers)}."
 
 
 def _failover() -> str:
@@ -108,4 +98,4 @@ def _incidents() -> str:
 
 
 def sentences() -> str:
-    return "\n".join(f"- {sentence}" for sentence in (_throughput(), _failover(), _incidents()))
+    return "\n".join(f"- {sentence}" for sentence in (_failover(), _incidents()))

@@ -19,6 +19,8 @@ TABLES = {**suite_tables.TABLES, **case_tables.TABLES, **summaries.TABLES}
 
 
 def render(name: str) -> str:
+    if name == "speed":
+        return headlines.speed()
     if name == "headlines":
         return headlines.sentences()
     if name not in TABLES:

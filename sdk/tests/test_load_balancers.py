@@ -47,7 +47,7 @@ DELAYS = {"here": "1ms", "there": "150ms"}
 # Each process has its own IP address. Links listen on the first two ports, and nodes behind them.
 GATEWAY, API, PEER, OWN_GATEWAY, OWN_API, BALANCER = range(28080, 28086)
 
-POLICY = (CHECKOUT / "README.md").read_text().split("```toml\n")[1].split("```")[0]
+POLICY_INIT = ["policy", "init", "--money=POST /payments", "--reference=/order_id"]
 PROBE = "/.well-known/oncegate/readyz/traffic"
 
 
@@ -104,7 +104,7 @@ class Deployment:
         return server.server_port
 
     def start_cluster(self) -> None:
-        (self.folder / "policy.toml").write_text(POLICY)
+        subprocess.run([BINARY, *POLICY_INIT], cwd=self.folder, check=True)
         places = list(zip(self.hosts, REGIONS, strict=True))
         init = "cluster init shop --folders --policy policy.toml --upstream http://127.0.0.1:1"
         nodes = [f"--node={host}:{PEER}={region}" for host, region in places]

@@ -15,6 +15,7 @@ class Block:
     line: int
     language: str
     text: str
+    introduction: str  # The paragraph before the block.
 
     def __str__(self) -> str:
         return f"{self.page}:{self.line}"
@@ -28,10 +29,12 @@ class Block:
 
 def blocks_of(page: str) -> list[Block]:
     text = (DOCS / page).read_text()
-    return [
-        Block(page, text.count("\n", 0, it.start()) + 1, it[2], textwrap.dedent(it[3]))
-        for it in FENCED.finditer(text)
-    ]
+    blocks = []
+    for it in FENCED.finditer(text):
+        before = text[: it.start()]
+        paragraph = before.rstrip().rpartition("\n\n")[2]
+        blocks.append(Block(page, before.count("\n") + 1, it[2], textwrap.dedent(it[3]), paragraph))
+    return blocks
 
 
 def blocks_in(language: str) -> list[Block]:

@@ -61,7 +61,8 @@ def invocations(script: str) -> Iterator[list[str]]:
     start = r"(?:^|\$\(|\||&&|;| -- )\s*(?:env |sudo |\w+=\S+\s+)*"
     words = r"""(oncegate (?:"[^"]*"|'[^']*'|[^\n|&;<>)#])*)"""
     for command in re.findall(start + words, script.replace("\\\n", " "), re.MULTILINE):
-        yield shlex.split(command)
+        # A number is valid wherever the manual passes another command's output.
+        yield shlex.split(re.sub(r'"\$\([^"]*\)"', "1", command))
 
 
 @pytest.mark.parametrize("block", blocks_in("sh"), ids=str)

@@ -1,58 +1,77 @@
-"""Runs the deployment guide's commands for three hosts.
+"""Follows the guide in docs/start on three hosts, from Deploy to the finished restore.
 
-Only systemd, SSH and changes to the kernel are simulated.
+Only systemd, SSH and changes to the kernel are simulated. A shared directory stands in for the
+bucket.
 """
 
 import json
 import re
 import shlex
-import shutil
+import subprocess
+import sys
+from dataclasses import replace
 from pathlib import Path
 
 import lab
 
+sys.path.append(str(lab.REPOSITORY / "tests/manual"))
+import guide_pages
+from pages import blocks_of
+from terminal import STEP, Terminal
+
 UNIT = "/etc/systemd/system/oncegate.service"
+BUCKET = Path("/dev/shm/bucket")
+
+PRINTING_SYSTEMCTL = '#!/bin/sh\necho "systemctl $*"\n'
+# Runs the unit's command as the unit's user. The node holds the lock for as long as it runs.
+RUNNING_SYSTEMCTL = f"""#!/bin/sh -e
+setting() {{ sed -n "s/^$1=//p" {UNIT}; }}
+is_stopped() {{ flock --nonblock /run/node.lock true; }}
+if [ "$1" = stop ] || [ "$1" = restart ]; then
+    is_stopped || kill "$(cat /run/node.pid)"
+    flock /run/node.lock true
+fi
+if [ "$1" = start ] || [ "$1" = restart ] && is_stopped; then
+    install -d -o "$(setting User)" -m "$(setting StateDirectoryMode)" \\
+        "/var/lib/$(setting StateDirectory)"
+    flock --no-fork /run/node.lock \\
+        setpriv --reuid="$(setting User)" --regid="$(setting Group)" --clear-groups \\
+        env -C / $(setting ExecStart) </dev/null >>"$PWD.log" 2>&1 &
+    echo $! >/run/node.pid
+fi
+"""
 
 
-def start_unit(host):
-    assert "oncegate" not in host.shell(f"systemd-analyze verify {UNIT} 2>&1")
-    assert "bbr" in host.shell("cat $(cut -d ' ' -f 2 /var/log/sysctl)")
-    assert "tcp_bbr" in host.shell("grep -xf /var/log/modprobe /etc/modules-load.d/*.conf")
-    lines = host.path(UNIT).read_text().splitlines()
-    unit = dict(line.split("=", 1) for line in lines if "=" in line)
-    user, state = unit["User"], f"/var/lib/{unit['StateDirectory']}"
-    host.shell(f"install -d -o {user} -m {unit['StateDirectoryMode']} {state}")
-    identity = ["setpriv", f"--reuid={user}", f"--regid={unit['Group']}", "--clear-groups"]
-    host.start(*identity, "env", "-C", "/", *unit["ExecStart"].split())
+class Node(lab.Host):
+    def stop(self) -> None:
+        self.shell("systemctl stop oncegate")
+
+    def check_installation(self) -> None:
+        assert "oncegate" not in self.shell(f"systemd-analyze verify {UNIT} 2>&1")
+        assert "bbr" in self.shell("cat $(cut -d ' ' -f 2 /var/log/sysctl)")
+        assert "tcp_bbr" in self.shell("grep -xf /var/log/modprobe /etc/modules-load.d/*.conf")
+        assert "AWS_ACCESS_KEY_ID=" in self.path("/etc/oncegate/environment").read_text()
 
 
-def connect(workstation: lab.Host, nodes: list[lab.Host]) -> None:
-    ssh = "#!/bin/sh\n"
+def connect(workstation: lab.Host, nodes: list[lab.Host], systemctl: str) -> None:
+    ssh = "#!/bin/sh\ntarget=$1\nshift\n"
     for host in nodes:
         host.directory = Path(host.name).resolve()
         host.directory.mkdir()
-        host.write("/usr/local/bin/systemctl", '#!/bin/sh\necho "systemctl $*"\n', 0o755)
+        host.write("/usr/local/bin/systemctl", systemctl, 0o755)
         for tool in ("modprobe", "sysctl"):
             host.write(f"/usr/local/bin/{tool}", f'#!/bin/sh\necho "$*" >/var/log/{tool}\n', 0o755)
         enter = shlex.join(map(str, host.enter()))
-        ssh += f'[ "$1" = root@{host.name} ] && exec {enter} sh -c "$2"\n'
+        ssh += f'[ "$target" = root@{host.name} ] && exec {enter} sh -c "$*"\n'
     workstation.write("/usr/local/bin/ssh", ssh, 0o755)
 
 
-def scrape(host, nodes):
-    """Runs Prometheus with the documented configuration, at a shorter interval."""
-    page = (lab.REPOSITORY / "docs/operations/monitoring.md").read_text()
-    config = re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1]
-    Path("prometheus.yml").write_text("global: { scrape_interval: 1s }\n" + config)
-    shutil.copy("deploy/monitoring/alerts.yml", ".")
-    options = ["--web.listen-address=127.0.0.1:9090", "--storage.tsdb.path=/var/lib/prometheus"]
-    host.start("prometheus", "--config.file=prometheus.yml", *options)
+def await_scrape(host: lab.Host, nodes: list[Node]) -> None:
     query = "oncegate_certificate_expiry_timestamp_seconds - time() > 364 * 86400"
     files = ("ca.pem", "node-{}.pem")
     expected = {(f"{it.name}:7201", f.format(n)) for n, it in enumerate(nodes, 1) for f in files}
 
     def reports_every_certificate():
-        assert host.process.poll() is None, "Prometheus exited"
         curl = f"curl -fs 127.0.0.1:9090/api/v1/query --data-urlencode 'query={query}'"
         series = json.loads(host.shell(f"{curl} || echo {{}}")).get("data", {}).get("result", [])
         labels = [it["metric"] for it in series]
@@ -84,7 +103,7 @@ def check_boot_plans(host: lab.Host) -> None:
 def check_installer() -> None:
     """Only a first installation creates a store, and only once its volumes are there."""
     host = lab.Host("spare")
-    connect(host, [host])
+    connect(host, [host], PRINTING_SYSTEMCTL)
     host.shell("oncegate cluster init a --folders --node spare:7101=eu --backup /var/lib/backup")
     store = host.path("/var/lib/oncegate/1")
 
@@ -109,30 +128,66 @@ def check_installer() -> None:
     check_boot_plans(host)
 
 
-def scenario():
+def repeat(terminal: Terminal, page: str, start: str) -> None:
+    """Types one command of an earlier page, which the rehearsal in tests/manual runs in full."""
+    steps = (step for block in blocks_of(page) for step in STEP.finditer(block.text))
+    terminal.run(next(it["command"] for it in steps if it["command"].startswith(start)))
+
+
+def follow(terminal: Terminal, page: str) -> None:
+    terminal.by_hand = guide_pages.BY_HAND.get(page, {}) | terminal.by_hand
+    for block in guide_pages.blocks_for(guide_pages.REAL_HOSTS, page):
+        terminal.read(replace(block, text=re.sub(r"s3://[^']*", str(BUCKET), block.text)))
+    assert not terminal.by_hand
+
+
+def alternative(page: str) -> str:
+    """The commands that a page shows for the verdict that its example does not take."""
+    (block,) = (it for it in blocks_of(page) if it.language == "sh")
+    return block.text
+
+
+def restore(terminal: Terminal) -> None:
+    """Besides the page's own payment, holds one that is completed and one that is released."""
+    complete = alternative("start/restore.md").replace("B-3", "B-4")
+    release = alternative("start/operate.md")
+    terminal.by_hand["oncegate cluster end-quarantine"] = (
+        f"pay paid B-4; {complete}{guide_pages.AWAIT_GRACE_PERIOD}\n"
+        f"pay unpaid B-5; oncegate records get B-5 --json >record.json; {release}"
+    )
+    follow(terminal, "start/restore.md")
+    terminal.run("pay paid B-4", "idempotent-replayed: true")
+    terminal.run("pay unpaid B-5", "HTTP/1.1 201 Created")
+    assert "QUARANTINE" not in terminal.run("oncegate cluster status")
+
+    # The restored cluster must be able to write where the restore has written.
+    lab.until("the backup continues", lambda: " behind" in terminal.run("oncegate cluster status"))
+
+
+def scenario() -> None:
     check_installer()
     workstation = lab.Host("workstation")
-    nodes = [lab.Host(f"node{number}.internal") for number in (1, 2, 3)]
-    connect(workstation, nodes)
-    (block,) = lab.shell_blocks("deploy.md", "Create a cluster")
-    install, done, verify = block.partition("done\n")
-    output = workstation.shell(install + done)
-    assert output.count("created an empty store") == output.count("systemctl start") == 3, output
-    # A renewed certificate must work beside the generated ones.
-    workstation.shell("./certificate.sh node-3 node3.internal")
-    for file in ("node-3.pem", "node-3.key"):
-        shutil.copyfile(file, nodes[2].path(f"/etc/oncegate/{file}"))
-    for node in nodes:
-        start_unit(node)
-    output = workstation.shell(verify)
-    assert all(f"{node.name}:7101" in output for node in nodes), output
+    nodes = [Node(f"node{number}.internal") for number in (1, 2, 3)]
+    connect(workstation, nodes, RUNNING_SYSTEMCTL)
+    BUCKET.mkdir()
+    lab.fatal_bodies.add(b'{"order_id":"B-2"}')
 
-    Path("api.key").write_text("my-token")
+    shell = subprocess.Popen([*workstation.enter(), "bash"], stdin=subprocess.PIPE, bufsize=0)
+    terminal = Terminal(shell, Path.cwd())
+    terminal.run("DEPLOY=$PWD/deploy")
+    repeat(terminal, "start/quickstart.md", "pay()")
+    repeat(terminal, "start/policy.md", "oncegate policy init")
+
+    follow(terminal, "start/deploy.md")
     for node in nodes:
-        node.wait_for()
-    assert [node.order("1") for node in nodes] == [False, True, True]
-    assert lab.executions == {"/orders/1": 1}
-    scrape(workstation, nodes)
+        node.check_installation()
+
+    follow(terminal, "start/operate.md")
+    assert nodes[0].shell("cat /etc/oncegate/node-1.pem") == terminal.run("cat node-1/node-1.pem")
+    await_scrape(workstation, nodes)
+
+    restore(terminal)
+    assert lab.executions == {"/payments": len(["B-1", "B-2", "B-3", "B-5"])}
     for node in nodes:
         node.assert_encrypted()
 

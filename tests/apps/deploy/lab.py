@@ -50,6 +50,8 @@ exec sleep infinity
 addresses = (f"10.77.0.{number}" for number in itertools.count(2))
 names = {"localhost": "127.0.0.1"}
 executions = collections.Counter()
+# The upstream hangs up on a request with one of these bodies, after it has executed it.
+fatal_bodies = set()
 
 
 def run(*command):
@@ -195,8 +197,11 @@ class Upstream(http.server.BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
 
     def do_POST(self):
-        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         executions[self.path] += 1
+        if body in fatal_bodies:
+            self.close_connection = True
+            return
         self.send_response(201)
         self.send_header("Content-Length", str(len(MARKER)))
         self.end_headers()

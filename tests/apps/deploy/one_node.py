@@ -1,4 +1,4 @@
-"""Runs the deployment guide from one node to three. A shared directory stands in for the bucket."""
+"""Runs the page on flags from one node to three. A shared directory stands in for the bucket."""
 
 import json
 import os
@@ -9,7 +9,7 @@ import lab
 
 
 def commands(heading: str) -> list[str]:
-    text = "".join(lab.shell_blocks("deploy.md", heading))
+    text = "".join(lab.shell_blocks("flags.md", heading))
     return text.replace("s3://backups/payments", str(Path("bucket").resolve())).splitlines()
 
 
@@ -37,7 +37,7 @@ def scenario() -> None:
     first = nodes[0]
     Path("bucket").mkdir()
     os.environ["HOME"] = "/var/lib"
-    _install, secret, serve, status, order = commands("Start one node")
+    secret, serve, status, order = commands("Start one node")
     os.environ["ONCEGATE_SECRET"] = first.shell(f"{secret}; printf %s $ONCEGATE_SECRET")
     first.start("bash", "-c", f"exec {serve}")
     wait_until_ready(first)

@@ -1,4 +1,4 @@
-//! The policies of `docs/add-keys.md`, before an API whose credentials are more than a user's ID.
+//! The first policy and its variants, before an API whose credentials are more than a user's ID.
 
 mod advice;
 mod advised_lines;
@@ -15,7 +15,7 @@ use http::Method;
 use self::api::Api;
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{HttpResponse, send};
-use crate::support::policy::admin;
+use crate::support::policy::{admin, initial_policy};
 
 type Header<'a> = (&'a str, &'a str);
 
@@ -28,13 +28,9 @@ const BY_ID: &str = "[auth.forward]\nurl = '/v1/me'\ncaller = 'json:/id'\ntenant
     from = ['header:Authorization', 'cookie:sessionid']\ncache = '0s'\ntimeout = '30s'\n\
     [defaults]\nscope = 'account'\non_unknown = 'expire'\n";
 
-/// The guides' first TOML block that contains `text`.
+/// The first TOML block that contains `text`, on the page that adapts the policy.
 fn taught(text: &str) -> &'static str {
-    let pages = concat!(
-        include_str!("../../../docs/add-keys.md"),
-        include_str!("../../../docs/guides/first-policy.md")
-    );
-    block(pages, text)
+    block(include_str!("../../../docs/guides/first-policy.md"), text)
 }
 
 fn block(page: &'static str, text: &str) -> &'static str {
@@ -43,9 +39,11 @@ fn block(page: &'static str, text: &str) -> &'static str {
     blocks.find(|block| block.contains(text)).unwrap()
 }
 
-/// The page's policy, which ends in `[defaults]`, followed by `more`.
+/// The policy of `policy init`, reordered to end in `[defaults]`, followed by `more`.
 fn first_policy(more: &str) -> String {
-    [taught("# policy.toml"), more.trim_start_matches("[defaults]")].concat()
+    let policy = initial_policy(&["--money", "POST /v1/payments", "--reference", "/order_id"]);
+    let (defaults, payments) = policy.split_at(policy.find("[[operation]]").unwrap());
+    [payments, defaults, more.trim_start_matches("[defaults]")].concat()
 }
 
 fn with_admin(policy: &str) -> String {

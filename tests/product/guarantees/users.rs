@@ -1,4 +1,4 @@
-//! Under the README's policy, a response goes only to the credential that has received it.
+//! Under the guide's policy, a response goes only to the credential that has received it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use crate::support::cluster::Setup;
 use crate::support::http::send;
-use crate::support::policy::readme_policy;
+use crate::support::policy::guide_policy;
 use crate::support::run;
 
 /// Starts an API that responds to each order with the number of orders before it.
@@ -34,7 +34,7 @@ async fn start_api() -> SocketAddr {
 #[test]
 fn another_credential_neither_runs_a_key_nor_gets_its_response() {
     run(async {
-        let cluster = Setup::single(readme_policy(), start_api().await).start().await;
+        let cluster = Setup::single(guide_policy(), start_api().await).start().await;
         let order = async |credential, key| {
             let headers = [credential, ("idempotency-key", key)];
             send(cluster.gateway(0), Method::POST, "/orders", &headers, "{}").await.unwrap()

@@ -13,7 +13,7 @@ use crate::gateway::websockets;
 use crate::support::app::App;
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{HttpResponse, send};
-use crate::support::policy::{policy, readme_policy};
+use crate::support::policy::{guide_policy, policy};
 use crate::support::proxy::{Kind, Proxy};
 use crate::support::upstream::{Execution, Upstream, whole};
 use crate::support::{fresh_key, run, tools, until};
@@ -220,7 +220,7 @@ fn trusted_proxies_set_the_tenant_and_forwarding_headers() {
 fn shipped_files_serve_the_readmes_policy_and_clear_a_trusted_proxys_headers() {
     run(async {
         let upstream = Upstream::start().await;
-        let cluster = Setup::single(readme_policy(), upstream.address).start().await;
+        let cluster = Setup::single(guide_policy(), upstream.address).start().await;
         let forged = ["x-tenant", "x-gateway-secret", "x-user"];
 
         for proxy in start_all_before(&cluster, &shipped()).await {

@@ -41,14 +41,14 @@ fn all_nodes_move_to_new_ip_addresses_under_load_with_no_failed_key() {
 }
 
 #[test]
-#[ignore = "needs root, systemd and Prometheus"]
-fn the_deployment_guide_gives_a_cluster_with_host_names_tls_and_encryption() {
-    scenario("guide.py", &["systemd-analyze", "useradd", "setpriv", "prometheus"]);
+#[ignore = "needs root, systemd, HAProxy and Prometheus"]
+fn the_guide_deploys_operates_and_restores_three_hosts() {
+    scenario("guide.py", &["systemd-analyze", "useradd", "setpriv", "haproxy", "prometheus"]);
 }
 
 #[test]
 #[ignore = "needs root"]
-fn the_deployment_guide_restores_one_node_and_grows_it_to_three() {
+fn the_page_on_flags_restores_one_node_and_grows_it_to_three() {
     scenario("one_node.py", &[]);
 }
 

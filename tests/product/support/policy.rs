@@ -1,6 +1,7 @@
 //! The policy that the tests run under.
 
 use std::fmt::Write as _;
+use std::process::Command;
 
 use sha2::{Digest, Sha256};
 
@@ -24,10 +25,20 @@ pub(crate) fn policy(tenants: &[&str], rest: &str) -> String {
     text + rest
 }
 
-/// The policy that the README prints.
-pub(crate) fn readme_policy() -> String {
-    let (_, block) = include_str!("../../../README.md").split_once("```toml\n").unwrap();
-    block.split_once("```").unwrap().0.to_owned()
+/// The output of `policy init`, with the guide's session cookie and further `options`.
+pub(crate) fn initial_policy(options: &[&str]) -> String {
+    let output = Command::new(env!("CARGO_BIN_EXE_oncegate"))
+        .args(["policy", "init", "-", "--session-cookie", "sessionid"])
+        .args(options)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The policy that the guide writes.
+pub(crate) fn guide_policy() -> String {
+    initial_policy(&["--money", "POST /payments", "--reference", "/order_id"])
 }
 
 /// An admin table to append to a policy. The name is also the token.

@@ -1,0 +1,46 @@
+"""The guide in docs/start, as one of its two kinds of reader follows it.
+
+test_sessions.py rehearses on one machine, and tests/apps/deploy/guide.py has real hosts.
+"""
+
+import re
+
+from pages import DOCS, Block, blocks_of
+
+REHEARSAL = "**In a rehearsal,**"
+REAL_HOSTS = "**On real hosts,**"
+
+AWAIT_BALANCER = "until curl -fs $GATEWAY/.well-known/oncegate/readyz; do sleep 0.2; done"
+AWAIT_GRACE_PERIOD = """\
+end=$(oncegate records get $KEY --json | jq -r .releasable_at)
+until [[ $(date -u +%FT%T) > $end ]]; do sleep 0.2; done"""
+# The default grace period would add over a minute.
+SHORTEN_GRACE_PERIOD = (
+    r"""sed -i '/^\[defaults\]/a lease = "5s"\nmax_execution = "5s"' ../policy.toml"""
+)
+
+# What both readers do between a page's commands, for `Terminal.by_hand`.
+BY_HAND = {
+    "start/deploy.md": {
+        "oncegate cluster init": SHORTEN_GRACE_PERIOD,
+        "pay $FIRST_KEY": AWAIT_BALANCER,
+    },
+    "start/restore.md": {
+        "pay $FIRST_KEY": AWAIT_BALANCER,
+        "oncegate cluster end-quarantine": AWAIT_GRACE_PERIOD,
+    },
+}
+
+
+def in_order() -> list[str]:
+    """The guide's pages, each found by the link at the end of the one before it."""
+    pages = ["start/install.md"]
+    while link := re.search(r"\nNext: \[.*\]\((.*)\)\n$", (DOCS / pages[-1]).read_text()):
+        pages.append(f"start/{link[1]}")
+    assert set(pages) == {f"start/{it.name}" for it in (DOCS / "start").iterdir()}, pages
+    return pages
+
+
+def blocks_for(reader: str, page: str) -> list[Block]:
+    other = REHEARSAL if reader == REAL_HOSTS else REAL_HOSTS
+    return [it for it in blocks_of(page) if not it.introduction.startswith(other)]
