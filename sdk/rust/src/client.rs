@@ -257,8 +257,8 @@ impl Client {
         results
     }
 
-    /// Waits up to two request timeouts for runs and protected requests to end, and for unused
-    /// claims to be released. Call it before the runtime shuts down.
+    /// Waits up to two request timeouts for the runs and protected requests that have begun, and
+    /// for unused claims to be released. Call it before the runtime shuts down.
     pub async fn close(&self) {
         let limit = self.protocol.request_timeout.saturating_mul(2);
         let started = Instant::now();

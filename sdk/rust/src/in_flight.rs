@@ -1,8 +1,10 @@
 //! Lets `close` wait for the runs and the protected requests that have yet to report an outcome.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
+
+use crate::recovery::lock;
 
 tokio::task_local! {
     /// The receiver of the run or the request that is being polled.
@@ -10,26 +12,50 @@ tokio::task_local! {
 }
 
 /// Has a receiver for each run or request. Clones count together.
+///
+/// New work joins the current channel. Each wait replaces it, so later work cannot prolong that.
 #[derive(Clone, Debug)]
-pub(crate) struct InFlight(watch::Sender<()>);
+pub(crate) struct InFlight(Arc<Mutex<Channels>>);
+
+#[derive(Debug)]
+struct Channels {
+    earlier: Vec<watch::Sender<()>>,
+    current: watch::Sender<()>,
+}
 
 impl InFlight {
     pub(crate) fn new() -> Self {
-        Self(watch::Sender::new(()))
+        let channels = Channels { earlier: Vec::new(), current: watch::Sender::new(()) };
+        Self(Arc::new(Mutex::new(channels)))
     }
 
     /// Counts `future` from now until it is dropped.
     pub(crate) fn track<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
-        OWN.scope(Mutex::new(Some(self.0.subscribe())), future)
+        let receiver = lock(&self.0).current.subscribe();
+        OWN.scope(Mutex::new(Some(receiver)), future)
     }
 
-    /// Waits for all but the caller's own run or request, which cannot end meanwhile.
+    /// Waits for all that have begun, apart from the caller's own, which cannot end meanwhile.
     pub(crate) async fn others_ended(&self) {
-        let is_ours =
-            |receiver: &mut watch::Receiver<()>| receiver.same_channel(&self.0.subscribe());
+        let begun = self.seal();
+        let is_ours = |receiver: &mut watch::Receiver<()>| {
+            begun.iter().any(|channel| receiver.same_channel(&channel.subscribe()))
+        };
         let _outside_any_run = OWN.try_with(|own| {
-            own.lock().unwrap_or_else(PoisonError::into_inner).take_if(is_ours);
+            lock(own).take_if(is_ours);
         });
-        self.0.closed().await;
+
+        for channel in &begun {
+            channel.closed().await;
+        }
+    }
+
+    /// Returns the channels of the work that has begun, which no other work will join.
+    fn seal(&self) -> Vec<watch::Sender<()>> {
+        let mut channels = lock(&self.0);
+        let sealed = std::mem::replace(&mut channels.current, watch::Sender::new(()));
+        channels.earlier.push(sealed);
+        channels.earlier.retain(|channel| !channel.is_closed());
+        channels.earlier.clone()
     }
 }

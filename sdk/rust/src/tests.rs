@@ -1,11 +1,13 @@
 //! What the client sends to a scripted server. The shared scenarios are in `sdk/tests`.
 
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::routing::post;
 use axum::{Json, Router};
+use futures_util::FutureExt;
 use http::{HeaderMap, Request, Uri};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
@@ -119,6 +121,31 @@ async fn close_gives_up_on_work_that_does_not_end() {
         _ = run => panic!("the work cannot end"),
         () = client.close() => {}
     }
+}
+
+#[tokio::test]
+async fn each_close_waits_only_for_earlier_work() {
+    let client = Client::in_memory().request_timeout(Duration::from_secs(3600));
+    let may_end = Notify::new();
+    let work = async |_| {
+        may_end.notified().await;
+        Ok(())
+    };
+    let mut earlier = pin!(client.run("jobs", "earlier", 1, work));
+    assert!(earlier.as_mut().now_or_never().is_none());
+
+    let mut first = pin!(client.close());
+    let mut second = pin!(client.close());
+    assert!(first.as_mut().now_or_never().is_none());
+    assert!(second.as_mut().now_or_never().is_none());
+
+    let mut later = pin!(client.run("jobs", "later", 1, |_| pending::<Result<(), BoxError>>()));
+    assert!(later.as_mut().now_or_never().is_none());
+
+    may_end.notify_one();
+    earlier.await.unwrap();
+    assert!(first.now_or_never().is_some());
+    assert!(second.now_or_never().is_some());
 }
 
 #[tokio::test]
