@@ -18,7 +18,6 @@ credentials = "stable"
 match = "POST /events"
 stream = true
 """
-CLIENTS = 4
 
 
 @dataclass(frozen=True)
@@ -70,7 +69,7 @@ class Lanes(collections.namedtuple("Lanes", "nginx nginx_key gateway gateway_key
         return cls(*(Lane(*proxy, has_key) for proxy in ports.items() for has_key in (False, True)))
 
 
-def send_all(lane, requests, clients=CLIENTS):
+def send_all(lane, requests, clients):
     with ThreadPoolExecutor(clients) as pool:
         return list(pool.map(lane.send, requests))
 
@@ -88,26 +87,27 @@ class Tally:
     failed: int = 0
     # Keys whose retry was refused, because their outcome is unknown.
     blocked: int = 0
-    # Requests that got the handler's response, but never ran.
+    # Requests that never ran, although they got the handler's response or a replay.
     missing: int = 0
 
     @classmethod
     def of(cls, calls, servers, is_answer):
         """`is_answer(call)` says whether the call has the response that its handler sends."""
         failed = [call for call in calls if not is_answer(call)]
-        retries = [call.retry() for call in failed if call.has_key]
+        retries = {call.effect: call.retry() for call in failed if call.has_key}
         ledger = sum((server.ledger() for server in servers), collections.Counter())
-        for kind, count in collections.Counter(
-            (call.reply.status, call.reply.code) for call in failed
-        ).items():
-            print(f"{calls[0].lane}: {count} failed with {kind}")
+        answered = [call.effect for call in calls if is_answer(call)]
+        answered += [effect for effect, reply in retries.items() if reply.is_replay]
+        # pytest shows this if the test has failed.
+        if kinds := collections.Counter((it.reply.status, it.reply.code) for it in failed):
+            print(f"{calls[0].lane}: failed with {dict(kinds)}")
         return cls(
             sent=len(calls),
             ran=sum(ledger[call.effect] for call in calls),
             twice=sum(ledger[call.effect] > 1 for call in calls),
             failed=len(failed),
-            blocked=sum(reply.code == "outcome-indeterminate" for reply in retries),
-            missing=sum(is_answer(call) and not ledger[call.effect] for call in calls),
+            blocked=sum(reply.code == "outcome-indeterminate" for reply in retries.values()),
+            missing=sum(not ledger[effect] for effect in answered),
         )
 
     def __str__(self):

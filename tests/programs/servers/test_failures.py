@@ -4,14 +4,21 @@ from lanes import is_created, send_all
 from wire import Request
 
 
-def failing(path, rounds):
-    """Writes to `path`. Each follows one that succeeds, and so may find a connection to reuse."""
-    writes = [Request("POST", path), Request("POST", path, body=None), Request("PUT", path)]
-    return [request for write in writes * rounds for request in (Request(), write)]
+def writes(path):
+    return [Request("POST", path), Request("POST", path, body=None), Request("PUT", path)]
 
 
 def send_failing(lane, path):
-    return send_all(lane, failing(path, 1), clients=1)[1::2]
+    """Each write follows one that succeeds, and so may find a connection to reuse."""
+    requests = [request for write in writes(path) for request in (Request(), write)]
+    return send_all(lane, requests, clients=1)[1::2]
+
+
+def send_with_late_errors(lane):
+    """Each write is followed by an order, which is still running when the error is raised."""
+    order = Request().plus("X-Sleep: 100")
+    requests = [request for write in writes("/raise-after") for request in (write, order)]
+    return send_all(lane, requests, clients=1)
 
 
 def test_an_error_before_the_response(server, lanes, count):
@@ -46,7 +53,7 @@ def test_a_broken_response_does_not_look_complete(server, lanes, count):
 def test_an_error_after_the_response_runs_nothing_twice(server, lanes, count):
     """It can fail the next request on the same connection. The next test has the remedy."""
     via = lanes(server)
-    calls = {lane: send_all(lane, failing("/raise-after", 5)) for lane in via}
+    calls = {lane: send_with_late_errors(lane) for lane in via}
     tallies = count("error after", calls, [server], is_created)
     assert tallies[via.gateway].is_safe and tallies[via.gateway_key].is_safe, tallies
 
@@ -54,6 +61,6 @@ def test_an_error_after_the_response_runs_nothing_twice(server, lanes, count):
 def test_an_error_after_the_response_loses_nothing_without_reuse(server, lanes, count):
     via = lanes(server, upstream_idle_timeout="0s")
     ours = [via.gateway, via.gateway_key]
-    calls = {lane: send_all(lane, failing("/raise-after", 5)) for lane in ours}
+    calls = {lane: send_with_late_errors(lane) for lane in ours}
     tallies = count("error after, no reuse", calls, [server], is_created)
     assert all(tally.is_flawless for tally in tallies.values()), tallies

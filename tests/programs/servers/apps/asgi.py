@@ -15,14 +15,14 @@ def record(line):
         ledger.write(f"{line}\n")
 
 
-async def fail():
+async def fail(delay=0):
+    await asyncio.sleep(delay)
     raise RuntimeError("the handler has failed")
 
 
 async def broken_body():
     yield "start"
-    await asyncio.sleep(0.05)
-    await fail()
+    await fail(0.05)
 
 
 async def events(effect, count):
@@ -54,7 +54,7 @@ async def handle(request):
         case "/raise-during":
             return StreamingResponse(broken_body())
         case "/raise-after":
-            return Response(effect, 201, background=BackgroundTask(fail))
+            return Response(effect, 201, background=BackgroundTask(fail, 0.05))
         case "/refuse":
             return Response("refused", 401)
         case "/events":

@@ -33,7 +33,11 @@ handle = lambda do |env|
     [200, {}, broken]
   when "/raise-after"
     status, headers, parts = answer.call(201, effect)
-    [status, headers, Rack::BodyProxy.new(parts) { raise FAILURE }]
+    failing = Rack::BodyProxy.new(parts) do
+      sleep 0.05
+      raise FAILURE
+    end
+    [status, headers, failing]
   when "/refuse"
     answer.call(401, "refused")
   when "/events"

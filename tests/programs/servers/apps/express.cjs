@@ -30,6 +30,7 @@ app.use(async (request, response) => {
       throw failure();
     case "/raise-after":
       response.status(201).send(effect);
+      await sleep(50);
       throw failure();
     case "/refuse":
       return response.status(401).send("refused");

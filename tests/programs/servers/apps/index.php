@@ -42,6 +42,7 @@ switch ($path) {
     case '/raise-after':
         header('Content-Length: ' . strlen($effect), true, 201);
         send($effect);
+        usleep(50_000);
         throw new RuntimeException(FAILURE);
     case '/refuse':
         http_response_code(401);

@@ -74,6 +74,7 @@ func handle(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Length", strconv.Itoa(len(effect)))
 		w.WriteHeader(201)
 		send(effect)
+		time.Sleep(50 * time.Millisecond)
 		panic(failure)
 	case "/events":
 		w.Header().Set("Content-Type", "text/event-stream")

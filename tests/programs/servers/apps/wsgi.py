@@ -13,14 +13,14 @@ def record(line):
         ledger.write(f"{line}\n")
 
 
-def fail():
+def fail(delay=0):
+    time.sleep(delay)
     raise RuntimeError("the handler has failed")
 
 
 def broken_body():
     yield "start"
-    time.sleep(0.05)
-    fail()
+    fail(0.05)
 
 
 def events(effect, count):
@@ -55,7 +55,7 @@ def handle():
             return broken_body()
         case "/raise-after":
             response = Response(effect, 201)
-            response.call_on_close(fail)
+            response.call_on_close(lambda: fail(0.05))
             return response
         case "/refuse":
             return "refused", 401

@@ -52,6 +52,7 @@ async Task Handle(HttpContext context)
         case "/raise-after":
             await Answer(201, effect);
             await response.CompleteAsync();
+            await Task.Delay(50);
             throw failure;
         case "/refuse":
             await Answer(401, "refused");

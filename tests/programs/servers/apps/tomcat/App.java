@@ -66,6 +66,7 @@ public final class App extends HttpServlet {
       }
       case "/raise-after" -> {
         answer(response, 201, effect);
+        sleep(50);
         throw new IllegalStateException(FAILURE);
       }
       case "/refuse" -> answer(response, 401, "refused");
