@@ -6,13 +6,10 @@ from saved import Row
 
 
 def builds() -> list[Row]:
-    """Every build and machine that a figure comes from."""
+    """The machine of each build that a figure comes from. The saved results name the commits."""
     runs = [run for name in MEASUREMENTS for run in saved.load(name).values()]
-    used = {(*build, run["machine"]) for run in runs for build in run["builds"].items()}
-    return [
-        {"Build": build.capitalize(), "Version": version, "Machine": machine}
-        for build, version, machine in sorted(used)
-    ]
+    used = {(build, run["machine"]) for run in runs for build in run["builds"]}
+    return [{"Build": build.capitalize(), "Machine": machine} for build, machine in sorted(used)]
 
 
 TABLES = {"builds": builds}
