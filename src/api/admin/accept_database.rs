@@ -29,10 +29,12 @@ use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::{Code, Problem};
 
-/// How many requests one call changes, how many at a time, and how many it reads at a time.
+/// How many requests one call changes, and how many at a time.
 const REQUESTS_MAX: usize = 20_000;
 const IN_FLIGHT: usize = 128;
-const PAGE: usize = 500;
+
+/// The most records that the cluster lists at a time. A shorter page is taken for the last one.
+const PAGE: usize = 100;
 
 /// The body of `accept-database`.
 #[derive(Deserialize, Serialize, ToSchema)]
