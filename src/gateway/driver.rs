@@ -254,6 +254,9 @@ impl Driver {
         let limit = self.resender.execution().send_before().to_std();
         if self.job.resumes.is_some() {
             self.job.upstream.avoid(&connection);
+            if connection.is_to_backup() {
+                self.resender.send_to_backup();
+            }
             self.frozen = Some(Box::pin(self.job.upstream.frozen(&connection)));
             self.attach_journal();
         }

@@ -114,6 +114,9 @@ impl Driver {
         if !self.resender.progress().is_some_and(Progress::corrects_attempt) {
             journal::resends(operation).increment(1);
         }
+        if self.resender.has_backup_failed() {
+            job.upstream.note_declined();
+        }
         self.is_retry = true;
         Input::Prepared(Some((seen, job.claim.holder, job.claim.token)))
     }

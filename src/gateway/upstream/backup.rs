@@ -23,6 +23,12 @@ pub(super) struct Deadlines {
     pub(super) connect_by: Instant,
 }
 
+impl Connection {
+    pub(crate) fn is_to_backup(&self) -> bool {
+        self.replica.is_backup
+    }
+}
+
 impl Upstream {
     pub(super) fn has_backups(&self) -> bool {
         self.replicas.last().is_some_and(|replica| replica.is_backup)

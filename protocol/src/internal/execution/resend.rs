@@ -9,6 +9,7 @@
 //! Attempting ── no outcome ──► Paused ── due, within the budget ──► Preparing ──► Attempting
 //! ```
 
+mod backups;
 mod detours;
 mod operation;
 #[cfg(test)]
@@ -133,6 +134,11 @@ struct Attempt {
     /// Whether the shard has left the request to an operator, because of this attempt's miss.
     is_stopped: bool,
     detour: Option<Detour>,
+    /// The copy of the pinned database that has declined the request, if this attempt looks for
+    /// the original in a backup replica.
+    declining_copy: Option<String>,
+    /// Whether that backup has failed without showing which database it has.
+    has_backup_failed: bool,
     /// The operation's count of markers, if a resend has to wait for the next one.
     markers: Option<u64>,
 }
@@ -275,6 +281,9 @@ impl Resender {
 
     fn note_response(&mut self, progress: &mut Progress, operation: &mut OperationState) {
         operation.note_response(progress);
+        if self.attempt.passes_over_backup(progress) {
+            return;
+        }
         self.attempt.detour = self.detours.after(progress, operation);
         if let Progress::Missed(miss @ (Miss::UnmarkedError(_) | Miss::EarlyError)) = &*progress
             && let Some(journal) = &mut self.journal
@@ -322,6 +331,7 @@ impl Resender {
 
     /// `cause` is `None` if nothing was sent.
     fn end_exchange(&mut self, cause: Option<Cause>, operation: &mut OperationState) {
+        let cause = cause.map(|cause| self.cause_beside_copy(cause));
         let is_at_fault = self.attempt.trial.take().map(|it| operation.end_trial(it, cause));
         self.cause = cause.or(self.cause);
         let (Some(cause), Some(journal)) = (cause, &self.journal) else { return };

@@ -285,6 +285,12 @@ impl Journal {
         database.has_journal && is_later_timeline(&database.id, &pin.database)
     }
 
+    /// The copy of the pinned database that has declined the request, as after a failover.
+    pub(crate) fn declining_copy(&self) -> Option<&str> {
+        let pin = self.pin.as_ref().filter(|_| self.is_bound())?;
+        pin.other().filter(|other| origin_of(other) == origin_of(&pin.database))
+    }
+
     /// Whether the request may still be pinned to any database.
     pub fn is_movable(&self) -> bool {
         self.is_required() && !self.is_bound() && !self.is_restored

@@ -2,10 +2,11 @@
 
 use std::net::SocketAddr;
 
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 
 use super::repairs::records;
-use super::required::{ALWAYS, STALLS, SUCCEEDS, library, pins, post};
+use super::required::{ALWAYS, STALLS, SUCCEEDS, library, pins, post, unmarked};
 use super::stored::found;
 use super::*;
 use crate::support::cluster::Node;
@@ -136,5 +137,99 @@ fn resuming_without_a_required_journal_gets_a_warning_beside_a_backup() {
             let printed = cluster.cli("config check 1.toml checked.toml").await.unwrap();
             assert_eq!(printed.contains("resume-in-backup"), is_warned, "{printed}");
         }
+    });
+}
+
+/// How a backup replica fails while its API is down.
+#[derive(Clone, Copy, Debug)]
+enum Outage {
+    Responds(u16, &'static str),
+    Closes,
+}
+
+/// A gateway with a backup that fails in this way, and the payment `k` open in the database `a-1`.
+async fn charged_beside(outage: Outage, settings: &str, home: &Upstream) -> Cluster {
+    let mut backup = Upstream::start().await;
+    match outage {
+        Outage::Responds(status, "") => unmarked(&backup, status, status),
+        Outage::Responds(status, marker) => backup.on("/orders", move |_, _| {
+            Response::builder().status(status).header(JOURNAL, marker).body(whole("")).unwrap()
+        }),
+        Outage::Closes => {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            backup.address = listener.local_addr().unwrap();
+            tokio::spawn(async move {
+                while let Ok((mut client, _)) = listener.accept().await {
+                    tokio::spawn(async move { client.read(&mut [0; 4096]).await });
+                }
+            });
+        }
+    }
+
+    library(home, "a-1", STALLS);
+    let (cluster, address) = with_backup(settings, &backup).await;
+    drop(bring_up(address, home).await);
+    assert_eq!(post(&cluster, "k").await.code(), "outcome-unknown");
+    cluster
+}
+
+async fn assert_failover_is_accepted_beside(outage: Outage) {
+    let home = Upstream::start().await;
+    let cluster = charged_beside(outage, ALWAYS, &home).await;
+
+    library(&home, "a-2", SUCCEEDS);
+    assert_eq!(post(&cluster, "k").await.code(), "outcome-indeterminate", "{outage:?}");
+    let record = found(&cluster, "k").await;
+    assert_eq!(record["next"]["reason"], "wrong_database", "{outage:?}: {record}");
+    assert!(!record.to_string().contains("\"reset\""), "{outage:?}: {record}");
+
+    records(&cluster, "accept-database --operation orders --reason promoted").await;
+    assert_eq!(post(&cluster, "k").await.status, 201, "{outage:?}");
+    assert_eq!(pins(&home, "k").last().unwrap(), "a-2");
+}
+
+#[test]
+fn failover_is_accepted_while_a_backup_is_down() {
+    run(async {
+        let outages = [
+            Outage::Responds(503, ""),
+            Outage::Responds(502, ""),
+            Outage::Responds(500, "incomplete; unstarted"),
+            Outage::Closes,
+        ];
+        futures_util::future::join_all(outages.map(assert_failover_is_accepted_beside)).await;
+    });
+}
+
+#[test]
+fn backup_that_is_down_may_have_the_database_unless_a_copy_has_declined() {
+    run(async {
+        let home = Upstream::start().await;
+        let settings = format!("{ALWAYS}answer_within = '3s'\n");
+        let cluster = charged_beside(Outage::Responds(503, ""), &settings, &home).await;
+
+        library(&home, "c-1", SUCCEEDS);
+        assert_eq!(post(&cluster, "k").await.code(), "outcome-pending");
+        assert_ne!(found(&cluster, "k").await["next"]["reason"], "wrong_database");
+    });
+}
+
+#[test]
+fn database_is_accepted_for_a_request_behind_a_page_of_other_blocked_keys() {
+    run(async {
+        let (cluster, upstream) = start(ALWAYS).await;
+        for number in 0..110 {
+            let lost = Order::new(&format!("n{number}")).path("/notes?drop=after");
+            assert_eq!(lost.post(cluster.gateway(0)).await.code(), "outcome-unknown");
+            // Successes keep the gateway from refusing new keys.
+            Order::new(&format!("s{number}")).path("/notes").post(cluster.gateway(0)).await;
+        }
+        library(&upstream, "a-1", STALLS);
+        assert_eq!(post(&cluster, "k").await.code(), "outcome-unknown");
+        library(&upstream, "a-2", SUCCEEDS);
+        assert_eq!(post(&cluster, "k").await.code(), "outcome-indeterminate");
+
+        records(&cluster, "accept-database --operation orders --reason promoted").await;
+        assert_eq!(post(&cluster, "k").await.status, 201);
     });
 }

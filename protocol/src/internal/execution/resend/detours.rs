@@ -27,6 +27,8 @@ pub(super) struct Detours {
     rejections: u32,
     wrong_databases: u32,
     other_paths: u32,
+    /// The failures of backup replicas since the latest wrong database.
+    failed_backups: u32,
 }
 
 impl Detours {
@@ -39,6 +41,7 @@ impl Detours {
     ) -> Option<Detour> {
         if let Progress::Missed(Miss::WrongDatabase { is_conclusive, .. }) = progress {
             self.wrong_databases += 1;
+            self.failed_backups = 0;
             *is_conclusive &= self.wrong_databases >= TRIES_MAX;
             return match self.wrong_databases {
                 TRIES_MAX.. => None,
@@ -63,5 +66,11 @@ impl Detours {
             *self = Self::default();
         }
         None
+    }
+
+    /// Counts the failure of a backup replica, and says whether the search goes on.
+    pub(super) fn after_failed_backup(&mut self) -> Option<Detour> {
+        self.failed_backups += 1;
+        (self.failed_backups < TRIES_MAX).then_some(Detour::Immediate)
     }
 }
