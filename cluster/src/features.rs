@@ -101,8 +101,11 @@ pub const RELEASE_0_10: u16 = 15;
 /// Adds the sections and peer messages of release 0.11.0.
 pub const RELEASE_0_11: u16 = 16;
 
+/// Adds the policy settings of release 0.12.0, and a second ending of an operation's quarantine.
+pub const RELEASE_0_12: u16 = 17;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = RELEASE_0_11;
+pub const SUPPORTED: u16 = RELEASE_0_12;
 
 /// The active version as one process knows it. Clones share it.
 #[derive(Clone, Default)]

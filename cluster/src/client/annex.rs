@@ -9,7 +9,7 @@ use super::Client;
 use crate::codec;
 use crate::control::queries::{Answer, Query};
 use crate::error::SubmitError;
-use crate::features::METADATA_ANNEX;
+use crate::features::{METADATA_ANNEX, RELEASE_0_12};
 use crate::meta::{
     AnnexChange, AuditId, ChangeOutcome, EndedScope, MetaCommand, Refusal, StoredConstant,
 };
@@ -105,7 +105,11 @@ impl Client {
         scope: EndedScope,
         deadline: Instant,
     ) -> Result<Result<u64, Refusal>, SubmitError> {
-        let outcome = self.change_annex(0, AnnexChange::EndScope(scope), deadline).await?;
+        let outcome = if self.feature_version() >= RELEASE_0_12 {
+            self.extend(0, MetaCommand::EndScope(scope), deadline).await?
+        } else {
+            self.change_annex(0, AnnexChange::EndScope(scope), deadline).await?
+        };
         if let Ok(version) = outcome {
             self.await_version(version, deadline).await?;
         }

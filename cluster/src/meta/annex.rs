@@ -121,22 +121,43 @@ impl Summary {
                 self.extension.constants.remove(&name);
                 self.annex.sealed.insert(name, envelope);
             }
-            AnnexChange::EndScope(scope) => {
-                let ended = &mut self.annex.ended;
-                if self.meta.quarantine.as_ref().is_none_or(|it| it.epoch != scope.epoch) {
-                    return Err(Refusal::State);
-                }
-                ended.retain(|it| it.epoch == scope.epoch);
-                let key = |it: &EndedScope| (it.tenant.clone(), it.operation.clone());
-                if !ended.iter().any(|it| key(it) == key(&scope)) {
-                    if ended.len() == ENDED_SCOPES_MAX {
-                        return Err(Refusal::TooLong);
-                    }
-                    ended.push(scope);
-                }
-            }
+            AnnexChange::EndScope(scope) => self.end_scope(scope, Timestamp::ZERO)?,
         }
         self.meta.version += 1;
+        Ok(())
+    }
+
+    /// Applies [`MetaCommand::EndScope`](super::MetaCommand::EndScope).
+    pub(super) fn end_scope_under_active_policy(
+        &mut self,
+        scope: EndedScope,
+    ) -> Result<(), Refusal> {
+        let active_since = self.meta.policy.as_ref().map_or(Timestamp::ZERO, |policy| policy.at);
+        self.end_scope(scope, active_since)?;
+        self.meta.version += 1;
+        Ok(())
+    }
+
+    /// Records an ending, unless the same scope already has one from the time `since` or later.
+    fn end_scope(&mut self, scope: EndedScope, since: Timestamp) -> Result<(), Refusal> {
+        if self.meta.quarantine.as_ref().is_none_or(|it| it.epoch != scope.epoch) {
+            return Err(Refusal::State);
+        }
+        let ended = &mut self.annex.ended;
+        ended.retain(|it| it.epoch == scope.epoch);
+
+        let is_repeated = ended.iter().any(|earlier| {
+            earlier.tenant == scope.tenant
+                && earlier.operation == scope.operation
+                && earlier.end.at >= since
+        });
+        if is_repeated {
+            return Ok(());
+        }
+        if ended.len() == ENDED_SCOPES_MAX {
+            return Err(Refusal::TooLong);
+        }
+        ended.push(scope);
         Ok(())
     }
 }

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::chunks::{self, ChunkId, Chunks, chunk_id};
 use super::databases::{DatabaseChange, Databases};
 use super::{
-    Annex, AnnexChange, Change, Constants, Entry, Extension, History, Hold, HoldChange, Layout,
-    LayoutChange, LayoutProposal, MemberAddress, Meta, NamingsChange, PolicyDocument, Refusal,
-    SetState, ShardSet,
+    Annex, AnnexChange, Change, Constants, EndedScope, Entry, Extension, History, Hold, HoldChange,
+    Layout, LayoutChange, LayoutProposal, MemberAddress, Meta, NamingsChange, PolicyDocument,
+    Refusal, SetState, ShardSet,
 };
 use crate::codec::CodecError;
 use crate::features;
@@ -63,6 +63,11 @@ pub(crate) enum MetaCommand {
     ),
     /// Notes that the backup with this ID has keys which this cluster lacks.
     StopBackup(#[serde(serialize_with = "protocol::internal::envelope::since::<16, _, _>")] u64),
+    /// Ends the quarantine of a scope, even if it was ended before the active policy. That policy
+    /// may have given an open operation the requests of a closed one.
+    EndScope(
+        #[serde(serialize_with = "protocol::internal::envelope::since::<17, _, _>")] EndedScope,
+    ),
 }
 
 /// A log entry of the meta group.
@@ -264,6 +269,11 @@ impl MetaState {
             }
             MetaCommand::Databases(change) => self.with_databases(at, change),
             MetaCommand::StopBackup(id) => self.with_stopped_backup(id),
+            MetaCommand::EndScope(scope) => {
+                let mut summary = Summary::clone(&self.summary);
+                summary.end_scope_under_active_policy(scope)?;
+                self.assemble(summary, self.chunks.clone()).map_err(|_| Refusal::State)
+            }
             MetaCommand::Annex(change) => {
                 let mut summary = Summary::clone(&self.summary);
                 summary.apply_annex(base, change)?;
