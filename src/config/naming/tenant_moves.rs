@@ -52,7 +52,8 @@ struct Method<'a> {
 enum Kind<'a> {
     /// It precedes every credential.
     Proxy,
-    Token,
+    /// Tokens of this issuer. Those of any other are left to passthrough or forward auth.
+    Token(&'a str),
     /// Passthrough or forward auth, which gets these credentials if nothing else recognizes them.
     Delegate(&'a [CredentialSource]),
 }
@@ -64,6 +65,8 @@ struct Compared<'a> {
     is_delegate: bool,
     /// Whether the other policy lacks it.
     is_changed: bool,
+    /// Whether the other policy also lacks a method that [stands in](Kind::stands_in_for) for it.
+    is_withdrawn: bool,
 }
 
 impl<'a> PolicyChange<'a> {
@@ -145,15 +148,31 @@ impl<'a> PolicyChange<'a> {
             }
         }
         for (digest, &(tenant, _)) in &new_keys {
-            // A key that is merely added counts as new, or no open tenant could rotate its keys.
+            // A key that is merely added counts as new, or no open tenant could rotate its keys. It
+            // may instead replace a method that is withdrawn.
             let was_listed = old_keys.contains_key(digest);
-            let sources = before.iter().filter(|old| was_listed || old.is_changed);
+            let sources = before.iter().filter(|old| was_listed || old.is_withdrawn);
             for old in sources.filter(|old| identifies(old, was_listed)) {
                 let to = TenantSource::Fixed(tenant);
                 moves.push(TenantMove { movers: Movers::ApiKey(*digest), from: old.tenant, to });
             }
         }
         moves
+    }
+}
+
+impl Kind<'_> {
+    /// Whether the callers of `other` need no API key in its place. Such a key is sent in a header,
+    /// so a delegate's cookies do not matter.
+    fn stands_in_for(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Delegate(own), Self::Delegate(sources)) => sources
+                .iter()
+                .filter(|source| matches!(source, CredentialSource::Header(_)))
+                .all(|header| own.contains(header)),
+            (Self::Proxy, Self::Proxy) | (Self::Token(_), Self::Token(_)) => true,
+            _ => false,
+        }
     }
 }
 
@@ -200,6 +219,7 @@ fn compare<'a>(policy: &'a Policy, other: &'a Policy) -> Vec<Compared<'a>> {
         is_proxy: method.kind == Kind::Proxy,
         is_delegate: matches!(method.kind, Kind::Delegate(_)),
         is_changed: !others.contains(&method),
+        is_withdrawn: !others.iter().any(|other| other.kind.stands_in_for(method.kind)),
     });
     compared.collect()
 }
@@ -213,7 +233,7 @@ fn methods(policy: &Policy) -> Vec<Method<'_>> {
     let token = policy.auth.jwt.as_ref().map(|jwt| {
         let fixed = options.jwt.tenant.as_deref().map(TenantSource::Fixed);
         Method {
-            kind: Kind::Token,
+            kind: Kind::Token(&jwt.issuer),
             tenant: fixed.unwrap_or(TenantSource::Claim(&jwt.tenant_claim)),
         }
     });

@@ -5,6 +5,7 @@ use super::*;
 use crate::configuration::namings::apply;
 use crate::support::console::Admin;
 use crate::support::policy::{api_key, digest};
+use crate::support::signer::Key;
 
 /// A policy in which each of the `tenants` has the API keys of the holders that are named with it.
 fn with_keys(tenants: &[(&str, &[&str])], rest: &str) -> String {
@@ -143,5 +144,69 @@ fn guests_of_a_closed_tenant_get_no_open_one() {
 
         let gifts = guests("b").replace("orders", "gifts");
         apply(&cluster, &(rules("visitors") + &gifts)).await;
+    });
+}
+
+#[test]
+fn open_tenant_replaces_its_api_key_although_from_has_gained_a_cookie_since_the_backup() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let rules = |holder: &str, from: &str| {
+            with_keys(&[("b", &[holder])], &format!("{}from = [{from}]\n", passthrough("shop")))
+        };
+        let before = "'header:Authorization'";
+        let after = "'header:Authorization', 'cookie:session'";
+        let paid = Order::new("paid").tenant("ann");
+        let policies = [rules("b", before), rules("b", after)];
+        let (cluster, _) = restored(policies, &upstream, &[&paid]).await;
+        open(&cluster, "b").await;
+
+        apply(&cluster, &rules("rotated", after)).await;
+        assert_eq!(settled(&cluster, &paid).await.code(), "outcome-indeterminate");
+
+        // Without the header in `from`, a new key may be the credential of a former caller.
+        let retry = async || settled(&cluster, &paid).await;
+        assert_refused(&cluster, &upstream, &rules("ann", "'cookie:session'"), retry).await;
+    });
+}
+
+#[test]
+fn tokens_of_a_closed_tenant_do_not_pass_through_to_an_open_one_under_another_issuer() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let keys = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&keys, json!({ "keys": [Key::rsa().jwk("1")] }).to_string()).unwrap();
+        let rules = |holder: &str, issuer: &str| {
+            let jwt = format!(
+                "[auth.jwt]\nissuer = '{issuer}'\naudience = 'api'\ntenant = 'users'\n\
+                 jwks_file = '{}'\n",
+                keys.path().display()
+            );
+            with_keys(&[("b", &[holder])], &(jwt + &passthrough("shop")))
+        };
+        let claims = json!({ "iss": "https://old", "aud": "api", "sub": "ann", "exp": u32::MAX });
+        let token = format!("Bearer {}", Key::rsa().sign(Some("1"), &claims));
+        let pay = async |cluster: &Cluster| {
+            let headers = [("authorization", &*token), ("idempotency-key", "paid")];
+            send(cluster.gateway(0), Method::POST, "/orders", &headers, "{}").await.unwrap()
+        };
+        let lose = async |cluster: &Cluster| {
+            until("the payment has run", async || pay(cluster).await.status == 201).await;
+        };
+        let old = rules("b", "https://old");
+        let (cluster, _) = restored_after([old.clone(), old.clone()], &upstream, lose).await;
+
+        // While the passthrough tenant is closed too, the issuer and an open tenant's key may change.
+        open(&cluster, "b").await;
+        apply(&cluster, &rules("b", "https://new")).await;
+        apply(&cluster, &rules("rotated", "https://new")).await;
+        apply(&cluster, &rules("rotated", "https://old")).await;
+
+        open(&cluster, "shop").await;
+        let moved = rules("rotated", "https://new");
+        assert_refused(&cluster, &upstream, &moved, async || pay(&cluster).await).await;
+
+        open(&cluster, "users").await;
+        apply(&cluster, &moved).await;
     });
 }
