@@ -48,6 +48,7 @@ mod erase;
 mod erasure;
 mod forget;
 mod healing;
+mod held_keys;
 mod holder;
 mod import;
 mod lookup;
@@ -143,6 +144,7 @@ pub(crate) mod responses {
     pub(crate) use super::erasure::ErasureView;
     pub(crate) use super::forget::ForgetResponse;
     pub(crate) use super::healing::HealingView;
+    pub(crate) use super::held_keys::HeldKeysView;
     pub(crate) use super::lookup::LookupVerdict;
     pub(crate) use super::lost_upstreams::LostUpstreamView;
     pub(crate) use super::network::{NetworkView, RoundTripView, TroubledLinkView};

@@ -3,6 +3,7 @@
 
 mod endings;
 mod escapes;
+mod held;
 mod outlook;
 mod sender;
 #[cfg(test)]
@@ -22,6 +23,7 @@ use protocol::{Millis, RecordName, Timestamp};
 
 use self::endings::{EndedBy, Endings};
 pub(crate) use self::escapes::Escapes;
+pub(crate) use self::held::{HeldPayment, HeldPayments};
 pub(crate) use self::outlook::{Decider, Outlook, Times};
 pub(crate) use self::sender::is_sender_unproven;
 use super::backend::Store;

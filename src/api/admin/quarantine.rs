@@ -15,15 +15,17 @@ use protocol::lease::DRAIN_MARGIN;
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
+use super::held_keys::HeldKeysView;
 use super::{Call, reason_of};
 use crate::api::Api;
+use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::outcome::rendered;
 use crate::api::extract;
 use crate::api::record_view::time;
 use crate::config::{Policy, Role};
 use crate::problem::{Code, Executed, Problem};
 use crate::service::backend::{Store, latest_metadata, metadata_at_least};
-use crate::service::quarantine::{Decider, Outlook, restored_at};
+use crate::service::quarantine::{Decider, HeldPayments, Outlook, is_closed, restored_at};
 
 const NAME_BYTES_MAX: usize = 1024;
 
@@ -35,6 +37,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// How long to wait for a shard. These calls must respond even if one has no leader.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long `end-quarantine` may look for the `money` keys that it is about to free.
+const HELD_KEYS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The body of `end-quarantine`.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -64,6 +69,9 @@ pub(crate) struct EndQuarantineResponse<'a> {
     /// The selected operations that stay in quarantine, because they decide their keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) continues: Vec<OutlookView>,
+    /// The held keys of `money` operations that are free now. A retry of one executes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) freed_money_keys: Option<HeldKeysView>,
 }
 
 /// The quarantine of one operation.
@@ -114,6 +122,9 @@ pub(crate) struct QuarantineView<'a> {
     /// The operations that are still in quarantine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) operations: Vec<OutlookView>,
+    /// The held keys of `money` operations, which an end of the quarantine would free.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) held_money_keys: Option<HeldKeysView>,
 }
 
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -138,7 +149,9 @@ impl<'a> QuarantineView<'a> {
         let (backend, ended) = (&api.backend, quarantine.ended.as_ref());
         let known_until = if ended.is_none() { known_until(backend).await } else { None };
         let scopes = backend.with_quarantine(|_, scopes| scopes.to_vec());
+        let held = held_payments(api, quarantine, SHARD_TIMEOUT).await;
         Self {
+            held_money_keys: held.as_ref().and_then(HeldKeysView::counted),
             ended_for: scopes.into_iter().flatten().map(EndedScopeView::from).collect(),
             since: time(quarantine.since),
             backup_at: time(quarantine.backup_at),
@@ -187,24 +200,51 @@ pub(in crate::api) async fn end_quarantine(
     if !body.force && quarantine.ended.is_none() {
         require_drained(&api.backend, call.policy, quarantine)?;
     }
+
+    // Once the quarantine has ended, these records are gone.
+    let mut held = held_payments(&api, quarantine, HELD_KEYS_TIMEOUT).await;
+    let deadline = Instant::now() + SUBMIT_TIMEOUT;
+
     let (ended, continues): (Vec<_>, Vec<_>) =
         selected.into_iter().partition(|it| body.force || it.is_blocked());
     let end = QuarantineEnd { at: api.backend.time(), by: by.into(), reason: reason.into() };
     let scope = |name| EndedScope::new(quarantine.epoch, body.tenant.clone(), name, end.clone());
     let is_whole = continues.is_empty() && body.tenant.is_none() && body.operation.is_none();
     if is_whole {
-        end_whole(&api.backend, quarantine, &end, call.deadline).await?;
+        end_whole(&api.backend, quarantine, &end, deadline).await?;
     } else if continues.is_empty() {
         let operation =
             body.operation.as_deref().map(|it| api.policy.current_name(it).into_owned());
-        end_scopes(&api.backend, vec![scope(operation)], call.deadline).await?;
+        end_scopes(&api, vec![scope(operation)], deadline).await?;
     } else {
         let scopes = ended.into_iter().map(|it| scope(Some(it.operation))).collect();
-        end_scopes(&api.backend, scopes, call.deadline).await?;
+        end_scopes(&api, scopes, deadline).await?;
+    }
+
+    if let Some(held) = &mut held {
+        held.retain_freed(&api.backend, &api.policy);
     }
     let state = if is_whole { "open" } else { "partly_open" };
-    let (known_until, continues) = (known_until.map(known_time), OutlookView::list(continues));
-    Ok(rendered(&EndQuarantineResponse { state, by, reason, known_until, continues }))
+    Ok(rendered(&EndQuarantineResponse {
+        state,
+        by,
+        reason,
+        known_until: known_until.map(known_time),
+        continues: OutlookView::list(continues),
+        freed_money_keys: held.and_then(HeldKeysView::listed),
+    }))
+}
+
+/// `None` if the quarantine has ended, or the policy has no `money`.
+async fn held_payments<'a>(
+    api: &'a Api,
+    quarantine: &Quarantine,
+    timeout: Duration,
+) -> Option<HeldPayments<'a>> {
+    if quarantine.ended.is_some() || !api.policy.with_unlisted().any(|it| it.money) {
+        return None;
+    }
+    Some(HeldPayments::find(&api.backend, &api.policy, Instant::now() + timeout).await)
 }
 
 async fn remaining(api: &Api, tenant: &str, quarantine: &Quarantine) -> Vec<Outlook> {
@@ -309,11 +349,8 @@ async fn note(
 }
 
 /// Ends the quarantine for tenants or operations. A repeated call continues after the last one.
-async fn end_scopes(
-    backend: &Store,
-    scopes: Vec<EndedScope>,
-    deadline: Instant,
-) -> Result<(), Problem> {
+async fn end_scopes(api: &Api, scopes: Vec<EndedScope>, deadline: Instant) -> Result<(), Problem> {
+    let backend = &api.backend;
     for scope in scopes {
         backend.end_quarantine_for(scope.clone(), deadline).await?.map_err(|it| match it {
             Refusal::TooLong => conflict(format!(
@@ -321,10 +358,26 @@ async fn end_scopes(
             )),
             _ => conflict("upgrade every node and gateway first, or end all of the quarantine"),
         })?;
+        require_open(api, &scope)?;
         let EndedScope { tenant, operation, end, .. } = scope;
         tracing::info!(by = end.by, reason = end.reason, tenant, operation, "quarantine ended");
     }
     Ok(())
+}
+
+/// Fails if an ending has had no effect. Before feature version 17, the metadata keeps only the
+/// first ending of a scope, and a later policy may have closed its operation again.
+fn require_open(api: &Api, scope: &EndedScope) -> Result<(), Problem> {
+    let Some(name) = &scope.operation else { return Ok(()) };
+    let tenant = scope.tenant.as_deref().unwrap_or_default();
+    if !is_closed(&api.backend, &api.policy, &api.policy.of_record(name), tenant) {
+        return Ok(());
+    }
+    Err(conflict(format!(
+        "operation {name:?} is still in quarantine, because the policy has changed since it was \
+         first opened. Upgrade every node and gateway and repeat the call, or end all of the \
+         quarantine"
+    )))
 }
 
 /// Fails until every execution that started before the restore has ended.

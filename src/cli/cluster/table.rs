@@ -1,5 +1,7 @@
 //! Text output of `oncegate cluster status`.
 
+use std::collections::BTreeSet;
+
 use bytesize::ByteSize;
 use cluster::internal::EphemeralStorage;
 
@@ -135,11 +137,21 @@ fn quarantine_notice(quarantine: &QuarantineView<'_>) -> String {
         lines.push('\n');
     }
     lines += &super::quarantine::lines(&quarantine.operations);
+    if let Some(held) = &quarantine.held_money_keys {
+        lines += &format!(
+            "{} waiting, and would be freed by end-quarantine. Resolve held keys first; \
+             `oncegate records list --cause quarantined` lists them\n",
+            super::quarantine::money_keys(held)
+        );
+    }
     let part = |name: &str, value: &Option<String>| match value {
         None => format!("every {name}"),
         Some(value) => format!("{name} {}", super::quarantine::label(value)),
     };
-    for scope in &quarantine.ended_for {
+    // An operation that has closed again can have a second ending.
+    let mut listed = BTreeSet::new();
+    for scope in quarantine.ended_for.iter().filter(|it| listed.insert((&it.tenant, &it.operation)))
+    {
         let (operation, tenant) =
             (part("operation", &scope.operation), part("tenant", &scope.tenant));
         lines += &format!("it has ended for {operation} of {tenant}\n");

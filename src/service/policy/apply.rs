@@ -444,5 +444,6 @@ async fn apply_without_namings(
 /// The first few `names`, for an error message.
 pub(super) fn listed(names: &BTreeSet<String>) -> String {
     let others = (names.len() > NAMED_MAX).then_some("others");
-    names.iter().map(String::as_str).take(NAMED_MAX).chain(others).collect::<Vec<_>>().join(", ")
+    let names = names.iter().map(|name| if name.is_empty() { "unlisted routes" } else { name });
+    names.take(NAMED_MAX).chain(others).collect::<Vec<_>>().join(", ")
 }

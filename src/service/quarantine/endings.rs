@@ -3,7 +3,7 @@
 //! An ending names an operation of the policy that was active at its time. A later operation is
 //! open only if all those whose requests it took over are. The exception keeps both its name and
 //! its route: `policy apply` refuses to give it a closed operation's requests, unless the operator
-//! overrides that.
+//! overrides that. Any other operation that closes again needs a second ending.
 
 use std::ops::Range;
 

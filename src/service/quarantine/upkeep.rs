@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use super::Outlook;
 use super::endings::{AUTHOR, EndedBy, Endings};
+use super::held::awaiting_operator;
 use crate::config::Policy;
 use crate::net::shutdown::Stop;
 use crate::service::backend::{Store, latest_metadata};
@@ -171,14 +172,9 @@ async fn free_held_keys(client: &Client, policy: &Policy) -> Result<(), SubmitEr
 
 /// Whether an operator has ended the quarantine of a held key that no lookup will decide.
 fn is_free(client: &Client, endings: Endings<'_>, listed: &IndeterminateRecord) -> bool {
-    let held = listed.record.generation().filter(|it| it.is_freed_by_quarantine_end());
-    let Some((held, scope)) = held.zip(listed.name.scope()) else { return false };
-    let name = scope.operation.as_deref().or(held.operation.as_deref()).unwrap_or_default();
-    let route = endings.policy.of_stored(name);
-    let age = client.time().since(held.first_granted_at);
-    let is_awaited = route.settings.reconcile.as_ref().is_some_and(|it| age <= it.max_age)
-        && held.trail().and_then(|trail| trail.lookup).is_none_or(|it| it.next_at.is_some());
-    !is_awaited && endings.of(&scope.tenant, route.settings, &route.name) == Some(EndedBy::Operator)
+    awaiting_operator(endings.policy, listed, client.time()).is_some_and(|(tenant, route)| {
+        endings.of(&tenant, route.settings, &route.name) == Some(EndedBy::Operator)
+    })
 }
 
 fn soon() -> Instant {

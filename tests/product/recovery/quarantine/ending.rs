@@ -200,3 +200,43 @@ fn deadline_of_lookups_is_shown_and_follows_the_policy() {
         }
     });
 }
+
+#[test]
+fn held_money_keys_are_counted_beforehand_and_named_when_they_are_freed() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let money = "[[operation]]\nname = 'orders'\nmatch = 'POST /orders'\nmoney = true\n\
+                     references = ['/item']\n";
+        let rules = policy(&["a", "b"], &(admin("ops", "operator") + money));
+        let (cluster, _) = restored([rules.clone(), rules], &upstream, &[]).await;
+        assert!(!cli(&cluster, "status").await.unwrap().contains("money"));
+
+        // More than a page of other keys precedes the payments.
+        let others = (0..110).map(|number| Order::new(&format!("n{number}")).path("/notes"));
+        let payments =
+            [("a", "book"), ("b", "lamp\\u001b"), ("b", "desk")].map(|(tenant, item)| {
+                Order::new(&item[..4]).tenant(tenant).body(&format!(r#"{{"item":"{item}"}}"#))
+            });
+        for order in others.chain(payments) {
+            assert_eq!(order.deliver(cluster.gateway(0)).await.code(), "outcome-indeterminate");
+        }
+        let status = cli(&cluster, "status").await.unwrap();
+        assert!(status.contains("3 held money keys are waiting"), "{status}");
+
+        let ended = cli(&cluster, "end-quarantine --force --reason x --tenant b").await.unwrap();
+        assert!(ended.contains("2 held money keys are freed"), "{ended}");
+        assert!(ended.contains("orders, tenant b, key desk, /item = desk"), "{ended}");
+        assert!(!ended.contains("book") && !ended.contains('\u{1b}'), "{ended}");
+        until("the keys are free", async || {
+            get(&cluster, "cluster").await["quarantine"]["held_money_keys"]["count"] == 1
+        })
+        .await;
+
+        let ended = cli(&cluster, "end-quarantine --force --reason x --json").await.unwrap();
+        let freed = serde_json::from_str::<Value>(&ended).unwrap()["freed_money_keys"].take();
+        let book = json!({
+            "tenant": "a", "operation": "orders", "key": "book", "references": { "/item": "book" },
+        });
+        assert_eq!(freed, json!({ "count": 1, "complete": true, "keys": [book] }));
+    });
+}

@@ -133,3 +133,29 @@ fn former_name_of_an_open_operation_can_be_removed_beside_open_unlisted_routes()
         }
     });
 }
+
+#[test]
+fn operation_that_an_alias_has_closed_can_be_opened_again() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let emails = operation("emails", "/emails", "[]");
+        let (cluster, _) = restored([with(&[&emails]), with(&[&emails])], &upstream, &[]).await;
+        Admin("ops", cluster.api(0)).features_active().await;
+        open(&cluster, "emails").await;
+
+        let aliased = with(&[&emails, "aliases = ['POST /mails']\n"]);
+        let refused = cluster.apply(0, &aliased, false).await;
+        assert!(refused.text().contains("the keys of unlisted routes"), "{refused:?}");
+        assert_eq!(cluster.apply(0, &aliased, true).await.status, 200);
+        assert_eq!(claim(&cluster, "emails", "held").await.code(), "outcome-indeterminate");
+
+        for key in ["held", "new"] {
+            open(&cluster, "emails").await;
+            assert_eq!(claim(&cluster, "emails", key).await.status, 201);
+        }
+        let quarantine = get(&cluster, "cluster").await["quarantine"].take();
+        assert_eq!(quarantine["ended_for"].as_array().unwrap().len(), 2, "{quarantine}");
+        let unlisted = Order::new("k").path("/other").deliver(cluster.gateway(0)).await;
+        assert_eq!(unlisted.code(), "outcome-indeterminate");
+    });
+}
