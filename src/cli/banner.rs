@@ -10,7 +10,7 @@ use http::Uri;
 const MIXED_CREDENTIALS: &str = "\n\
     Without --policy, each token has its own keys. Two customers can both send order-1001, but a\n\
     retry with a refreshed token executes again, and customers with cookies share their keys.\n\
-    To choose a policy that fits your callers, see docs/add-keys.md.\n";
+    To write a policy that fits your callers, run `oncegate policy init`.\n";
 
 const ADVICE: &str = "\n\
     Send your clients' requests and retries to the gateway. Routes that need attention, and what\n\
@@ -69,7 +69,7 @@ fn text(banner: &Banner<'_>, key: &str) -> String {
         text += ADVICE;
     }
     let path = if banner.sample { "/orders" } else { "/your/path" };
-    let api_key = if banner.own_policy { "YOUR-API-KEY" } else { "dev" };
+    let api_key = if banner.own_policy { "YOUR-TOKEN" } else { "dev" };
     let url = format!("http://{gateway}{path}");
     let line = |url: &str, key: &str, amount: u32| {
         format!(
@@ -89,13 +89,10 @@ fn text(banner: &Banner<'_>, key: &str) -> String {
         text += "\nIf the response is lost, the key becomes indeterminate. Resolve it in the \
                  console:\n\n";
         text += &line(&format!("'{url}?lose_response'"), &format!("{key}-lost"), 4500);
-    } else if let Some(api) = apis.first() {
+    } else if let Some(api) = apis.first().filter(|_| !banner.own_policy) {
         text += "\nA claim that is never completed becomes indeterminate. Resolve it in the \
                  console:\n\n";
         text += &abandoned_claim(*api, api_key, key);
-        if banner.own_policy {
-            text += "(The policy must allow unlisted operations, and \"claims\" for this key.)\n";
-        }
     }
     text += "\nPress Ctrl-C to stop.";
     text
@@ -137,5 +134,11 @@ mod tests {
         assert_ne!(lines[1], lines[2]);
         assert!(lines.iter().all(|line| line.contains("Idempotency-Key: try-1")));
         assert!(text.contains("http://127.0.0.1:7202  (node 2)"));
+
+        // The user's policy does not list the API key that the claims API would need.
+        for own_policy in [false, true] {
+            let text = super::text(&Banner { sample: false, own_policy, ..banner }, "try-1");
+            assert_eq!(text.contains("/v1/claims"), !own_policy, "{text}");
+        }
     }
 }

@@ -5,6 +5,7 @@ mod confirm;
 pub(super) mod explain;
 mod from_openapi;
 mod history;
+mod init;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -42,6 +43,11 @@ pub(super) struct PolicyArgs {
 
 #[derive(Debug, Subcommand)]
 enum PolicyCommand {
+    /// Write a first policy, with a comment on each line
+    #[command(after_help = "Example:\n  \
+        oncegate policy init --session-cookie sessionid \\\n    \
+        --money 'POST /api/payments' --reference /order_id")]
+    Init(init::InitArgs),
     /// Print a policy for the API that an OpenAPI document describes
     #[command(after_help = "Example:\n  oncegate policy from-openapi openapi.json > policy.toml")]
     FromOpenapi(from_openapi::FromOpenapiArgs),
@@ -125,6 +131,7 @@ struct AbandonArgs {
 
 pub(super) fn run(args: &PolicyArgs) -> Result<(), CliError> {
     match &args.command {
+        PolicyCommand::Init(args) => init::run(args),
         PolicyCommand::FromOpenapi(args) => from_openapi::run(args),
         PolicyCommand::Explain(args) => explain::run(args),
         PolicyCommand::Advice(args) => advice::list(args),

@@ -122,7 +122,7 @@ impl Deployment {
             tracing::warn!(
                 "without --policy, all customers share one set of keys: the second one who sends \
                  order-1001 gets 422, and so does a retry with a new token or cookie; to choose \
-                 a policy that fits your callers, see docs/add-keys.md"
+                 a policy that fits your callers, run `oncegate policy init`"
             );
         }
     }

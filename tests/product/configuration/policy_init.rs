@@ -1,0 +1,99 @@
+//! `oncegate policy init` writes the first policy from its flags.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use serde_json::{Value, json};
+
+fn init(folder: &Path, arguments: &[&str]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_oncegate"));
+    command.current_dir(folder).args(["policy", "init"]).args(arguments).output().unwrap()
+}
+
+fn printed(flags: &[&str]) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    let output = init(folder.path(), &[&["-"], flags].concat());
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn settings(flags: &[&str]) -> Value {
+    toml::from_str(&printed(flags)).unwrap()
+}
+
+#[test]
+fn policy_omits_whatever_no_flag_names() {
+    let expected = json!({
+        "auth": { "passthrough": {
+            "tenant": "app", "from": ["header:Authorization"], "credentials": "rotating",
+        } },
+        "defaults": { "scope": "account", "on_unknown": "expire" },
+    });
+    assert_eq!(settings(&[]), expected);
+
+    let operation = json!({ "match": "POST /pay", "money": true, "store": { "500": "unknown" } });
+    assert_eq!(settings(&["--money", "POST /pay"])["operation"], json!([operation]));
+}
+
+#[test]
+fn each_setting_follows_a_comment_and_the_rule_for_a_timeout_layer_can_be_uncommented() {
+    let text = printed(&["--session-cookie=sid", "--money=POST /pay", "--reference=/order_id"]);
+    let lines = Vec::from_iter(text.lines());
+    for pair in lines.windows(2).filter(|pair| !pair[1].is_empty() && !pair[1].starts_with('#')) {
+        assert!(pair[0].starts_with("# "), "{pair:?}");
+    }
+
+    let declared: Value = toml::from_str(&text.replace("# store =", "store =")).unwrap();
+    assert_eq!(declared["defaults"]["store"], json!({ "503": "unknown" }));
+    assert_eq!(declared["auth"]["passthrough"]["from"][1], "cookie:sid");
+}
+
+#[test]
+fn references_belong_to_the_routes_just_before_them() {
+    let [a, b] = ["--money=POST /a", "--money=POST /b"];
+    let [x, y] = ["--reference=/x", "--reference=form:y"];
+    for (flags, expected) in [
+        (&[a, b, x][..], json!([["/x"], ["/x"]])),
+        (&[a, x, b, y], json!([["/x"], ["form:y"]])),
+        (&[a, x, y, b], json!([["/x", "form:y"], null])),
+    ] {
+        let operations = settings(flags)["operation"].take();
+        let references = operations.as_array().unwrap().iter().map(|it| it["references"].clone());
+        assert_eq!(Value::from_iter(references), expected, "{flags:?}");
+    }
+}
+
+#[test]
+fn value_of_a_flag_stays_one_string() {
+    let reference = "/a\"b'\\ROUTE";
+    let policy = settings(&["--money", "POST /pay", "--reference", reference]);
+    assert_eq!(policy["operation"][0]["references"], json!([reference]));
+}
+
+#[test]
+fn existing_file_is_kept_and_invalid_flags_write_none() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("policy.toml");
+    for flags in [
+        &["--money", "/pay"][..],
+        &["--money", "POST /pay\"\nprotect = false"],
+        &["--money", "POST /pay", "--money", "POST /pay"],
+        &["--money", "POST /pay", "--reference", "order_id"],
+        &["--reference", "/order_id", "--money", "POST /pay"],
+        &["--session-cookie", "a; b"],
+    ] {
+        let output = init(folder.path(), flags);
+        assert!(!output.status.success() && !file.exists(), "{flags:?}: {output:?}");
+    }
+
+    assert!(init(folder.path(), &[]).status.success());
+    let written = fs::read_to_string(&file).unwrap();
+    assert_eq!(written, printed(&[]));
+
+    let again = init(folder.path(), &["--money", "POST /pay"]);
+    assert!(String::from_utf8_lossy(&again.stderr).contains("exists"), "{again:?}");
+    assert!(!again.status.success());
+    assert_eq!(fs::read_to_string(&file).unwrap(), written);
+}
