@@ -8,6 +8,7 @@ mod init;
 mod location;
 mod network;
 mod prepare;
+mod process_file;
 mod quarantine;
 mod regions;
 mod reshard;

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use super::coverage::CoverageArgs;
 use super::location::Target;
+use super::process_file::ProcessFileArgs;
 use crate::api::record_view::time;
 use crate::cli::{CliError, by_secret, print_warnings, progress};
 use crate::config::{Process, ProcessOptions};
@@ -28,9 +29,8 @@ pub(super) struct BackupArgs {
     /// A directory or the URL of a bucket: new, empty, or with an earlier backup of this cluster to
     /// update
     location: PathBuf,
-    /// Process file of a node or gateway, for the peer addresses and cluster secret
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    #[command(flatten)]
+    process_file: ProcessFileArgs,
     /// Maximum bytes copied per second, at least 64KiB
     #[arg(long, value_name = "SIZE", default_value = "32MiB", value_parser = parse_pace)]
     pace: ByteSize,
@@ -61,7 +61,8 @@ fn parse_pace(text: &str) -> Result<ByteSize, String> {
 }
 
 pub(super) fn take(args: &BackupArgs) -> Result<(), CliError> {
-    let (config, pace) = (load(&args.config)?, args.pace.as_u64());
+    let config = load(&args.process_file.path()?)?;
+    let pace = args.pace.as_u64();
     let (progress, cluster_id) = match Target::of(&args.location)? {
         Target::Files(directory) => write_files(config, &directory, pace)?,
         Target::Objects(location) => upload(config, location, pace)?,

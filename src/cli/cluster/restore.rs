@@ -11,6 +11,7 @@ use serde_json::json;
 use super::backups::{counts, follow, load, print_counts, runtime};
 use super::coverage::{CoverageArgs, CoverageReport};
 use super::location::Target;
+use super::process_file::ProcessFileArgs;
 use super::quarantine::Forecast;
 use crate::api::record_view::time;
 use crate::cli::audit::ReasonArgs;
@@ -45,9 +46,8 @@ pub(super) struct RestoreArgs {
     /// A directory, or an s3://, gs:// or az:// URL. A continuous backup, or one in a bucket, is
     /// first downloaded to TMPDIR, or to the node's data directory if that is not writable
     location: PathBuf,
-    /// The process file of a node or gateway of the new cluster
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    #[command(flatten)]
+    process_file: ProcessFileArgs,
     /// Check without a cluster that this command could restore the backup onto the nodes in
     /// --config; change nothing, even with --fill-from
     #[arg(long)]
@@ -99,7 +99,7 @@ struct Report {
 }
 
 pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
-    let (process, options) = load(&args.config)?;
+    let (process, options) = load(&args.process_file.path()?)?;
     let target = Target::of(&args.location)?;
     let data_dir = process.node.as_ref().map(|node| node.data_dir.as_path());
     let opened_source = args.coverage.open_source(&target, data_dir)?;
@@ -126,7 +126,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let usable = args.coverage.require_all_shards(&coverage);
     let mut usable = usable.and_then(|()| require_keys(args, &keys, &options));
     if args.check && usable.is_ok() {
-        let (regions, folder) = (regions(&process, &options), folder(&args.config));
+        let (regions, folder) = (regions(&process, &options), folder(&args.process_file.path()?));
         let check = PolicyCheck::new(&document, &coverage.namings, &choice, &regions, &folder);
         usable = require_epoch(args, backup, source)
             .and_then(|()| check_policy(args, check?, &coverage, backup, source));
@@ -218,7 +218,7 @@ fn choose_policy(
     (backup, former_namings): (&PolicyDocument, &[u8]),
     keys: &mut KeyCheck,
 ) -> Result<(PolicyChoice, Policy), CliError> {
-    let place = policy::place(&folder(&args.config));
+    let place = policy::place(&folder(&args.process_file.path()?));
     let (stored, _) = Policy::parse_accepted(&place, &backup.text)?;
     let mut active = stored.with_former_namings(former_namings, &place);
     // These name the records, whichever policy becomes active.
@@ -268,7 +268,7 @@ fn require_keys(
                 let how = if is_variable { ", each with the prefix \"decrypt:\"" } else { "" };
                 format!("Add them to {source}{how}")
             }
-            None => format!("Set [encryption] key_file in {}", args.config.display()),
+            None => format!("Set [encryption] key_file in {}", args.process_file.path()?.display()),
         };
         (format!("missing encryption keys: {}", missing.join(", ")), remedy)
     } else if keys.corrupt() > 0 {
@@ -306,7 +306,8 @@ async fn plan(
 ) -> Result<RestorePolicy, CliError> {
     let backend = Store::from(client.clone());
     let stored = (backup, report.coverage.namings.clone());
-    let plan = RestorePolicy::plan(&backend, stored, choice, &folder(&args.config)).await;
+    let plan =
+        RestorePolicy::plan(&backend, stored, choice, &folder(&args.process_file.path()?)).await;
     match &plan {
         Ok(plan) => report.difference = Some(plan.difference.clone()),
         Err(RestoreError::Differs(difference)) => {

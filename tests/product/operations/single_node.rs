@@ -234,6 +234,28 @@ fn lost_disk_is_restored_with_only_the_variables() {
 }
 
 #[test]
+fn backup_and_restore_find_the_node_by_its_data_directory() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let host = Host::new(&upstream);
+        let order = Order::new("k");
+        let lost = host.deploy("").await;
+        assert_eq!(order.deliver(lost.gateway).await.status, 201);
+        let mistyped = host.output("cluster backup copy --data-dir volumes").await;
+        assert!(String::from_utf8_lossy(&mistyped.stderr).contains("has not run in volumes"));
+        host.cli("cluster backup copy --data-dir volume").await;
+        drop(lost);
+        fs::remove_dir_all(host.path("volume")).unwrap();
+
+        // Without the flag, the variable ONCEGATE_DATA_DIR names the directory.
+        let new = host.deploy("").await;
+        host.cli("cluster restore copy").await;
+        assert!(order.deliver(new.gateway).await.is_replay());
+        assert_eq!(upstream.ledger().len(), 1);
+    });
+}
+
+#[test]
 fn missing_bucket_is_not_taken_for_an_empty_one() {
     run(async {
         let (upstream, s3) = (Upstream::start().await, crate::support::s3::MockS3::start().await);
