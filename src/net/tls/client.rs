@@ -9,7 +9,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 
-use super::{ClientCertFiles, InUse, TlsError, private_key, provider};
+use super::{ClientCertFiles, InUse, TlsError, provider};
 use crate::net::file_watch::Watched;
 
 /// Outgoing connections offer only HTTP/1.1.
@@ -48,7 +48,7 @@ impl ClientTls {
         let mut config = match identity {
             None => builder.with_no_client_auth(),
             Some(Identity { cert_file, key_file }) => {
-                let (chain, key) = (in_use.certificates(cert_file)?, private_key(key_file)?);
+                let (chain, key) = in_use.identity(cert_file, key_file)?;
                 builder
                     .with_client_auth_cert(chain, key)
                     .map_err(|error| TlsError::KeyDiffers { file: cert_file.to_owned(), error })?

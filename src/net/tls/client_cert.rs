@@ -9,7 +9,7 @@ use rustls::client::ResolvesClientCert;
 use rustls::sign::CertifiedKey;
 use rustls::{AlertDescription, SignatureScheme};
 
-use super::{InUse, TlsError, private_key, provider};
+use super::{InUse, TlsError, provider};
 use crate::net::file_watch::{Files, Watched};
 
 /// The PEM files of a certificate chain and its private key.
@@ -30,7 +30,7 @@ impl Files for ClientCertFiles {
 
     fn read(&self) -> Result<Self::Value, TlsError> {
         let mut in_use = InUse::default();
-        let (chain, key) = (in_use.certificates(&self.cert_file)?, private_key(&self.key_file)?);
+        let (chain, key) = in_use.identity(&self.cert_file, &self.key_file)?;
         CertifiedKey::from_der(chain, key, &provider())
             .map(|key| (Arc::new(key), in_use))
             .map_err(|error| TlsError::KeyDiffers { file: self.cert_file.clone(), error })

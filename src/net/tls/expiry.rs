@@ -11,9 +11,10 @@ use std::time::Duration;
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{Decode, Reader, SliceReader, Tag, Tagged};
 use rustls::RootCertStore;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::{TlsError, certificates};
+use super::TlsError;
+use super::pem::{certificates, check_order, private_key};
 
 static ENTRIES: Mutex<Vec<Weak<Entry>>> = Mutex::new(Vec::new());
 
@@ -28,6 +29,18 @@ struct Entry {
 pub(crate) struct InUse(Vec<Arc<Entry>>);
 
 impl InUse {
+    /// A certificate chain and its private key.
+    pub(super) fn identity(
+        &mut self,
+        cert_file: &Path,
+        key_file: &Path,
+    ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
+        let chain = self.certificates(cert_file)?;
+        let key = private_key(key_file)?;
+        check_order(cert_file, &chain, &key)?;
+        Ok((chain, key))
+    }
+
     /// The certificates of a PEM file, at least one.
     pub(super) fn certificates(
         &mut self,

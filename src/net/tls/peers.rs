@@ -12,7 +12,7 @@ use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use thiserror::Error;
 
-use super::{InUse, TlsError, private_key, provider};
+use super::{InUse, TlsError, provider};
 use crate::net::file_watch::{Files, Watched};
 
 /// The files configured in `[peer_tls]`.
@@ -109,7 +109,7 @@ impl Files for PeerIdentity {
         let PeerFiles { cert_file, key_file, ca_file } = &self.files;
         let mut in_use = InUse::default();
         let differs = |error| TlsError::KeyDiffers { file: cert_file.clone(), error };
-        let (chain, key) = (in_use.certificates(cert_file)?, private_key(key_file)?);
+        let (chain, key) = in_use.identity(cert_file, key_file)?;
         let roots = Arc::new(in_use.authorities(ca_file)?);
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider())
             .build()

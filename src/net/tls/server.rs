@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
 use webpki::EndEntityCert;
 
-use super::{InUse, TlsError, private_key, provider};
+use super::{InUse, TlsError, provider};
 use crate::net::file_watch::{Files, Watched};
 
 /// The ALPN protocols that a listener offers, in order of preference.
@@ -78,7 +78,7 @@ impl Files for ServerFiles {
                 }
             }
         };
-        let (chain, key) = (in_use.certificates(&self.cert_file)?, private_key(&self.key_file)?);
+        let (chain, key) = in_use.identity(&self.cert_file, &self.key_file)?;
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("ring supports the default TLS versions")

@@ -64,6 +64,47 @@ impl Authority {
 }
 
 #[test]
+fn chain_is_read_whole_however_its_files_were_joined() {
+    let authority = Authority::new();
+    let leaf_file = authority.server(None).cert_file;
+    let [leaf, ca] = [&leaf_file, &authority.ca_file()].map(|it| fs::read_to_string(it).unwrap());
+    let commented: String = ca.lines().map(|line| format!("# {line}\n")).collect();
+    for (text, expected) in [
+        (format!("{leaf}{ca}"), 2),
+        (format!("{}{ca}", leaf.trim_end()), 2),
+        (format!("{} {}{ca}", leaf.trim_end(), ca.trim_end()), 3),
+        (format!("{}{ca}", leaf.trim_end()).replace('\n', "\r\n"), 2),
+        (format!("{leaf}\u{feff}{ca}"), 2),
+        (format!("{leaf}{commented}"), 1),
+    ] {
+        fs::write(&leaf_file, &text).unwrap();
+        assert_eq!(pem::certificates(&leaf_file).unwrap().len(), expected, "{text}");
+    }
+}
+
+#[test]
+fn error_names_the_mistake_in_a_file() {
+    let authority = Authority::new();
+    let read = |file: &PathBuf| fs::read_to_string(file).unwrap();
+    let ca = read(&authority.ca_file());
+    let legacy_encryption = "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n";
+    let edits: [(bool, &dyn Fn(String) -> String, &str); 5] = [
+        (true, &|key| key.replace("PRIVATE", "ENCRYPTED PRIVATE"), "key: the key has a passphrase"),
+        (true, &|key| key.replacen("KEY-----\n", legacy_encryption, 1), "has a passphrase"),
+        (true, &|key| key.replace('\n', "\\n"), "the two characters \\n"),
+        (false, &|leaf| leaf.replace('\n', "\\n"), "the two characters \\n"),
+        (false, &|leaf| format!("{ca}{leaf}"), "belongs to certificate 2"),
+    ];
+    for (is_key, edit, expected) in edits {
+        let files = authority.server(None);
+        let file = if is_key { &files.key_file } else { &files.cert_file };
+        fs::write(file, edit(read(file))).unwrap();
+        let error = files.read().map(drop).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
 fn files_that_do_not_belong_together_are_refused_by_name() {
     let authority = Authority::new();
     let files = authority.server(None);
@@ -91,6 +132,6 @@ fn files_that_do_not_belong_together_are_refused_by_name() {
 fn a_certificates_names_are_its_alternative_ones() {
     let authority = Authority::new();
     let (file, _) = authority.issue("names", &["Gateway.EU.example", "*.us.example", "10.0.0.1"]);
-    let certificate = &certificates(&file).unwrap()[0];
+    let certificate = &pem::certificates(&file).unwrap()[0];
     assert_eq!(names(certificate), ["gateway.eu.example", "*.us.example"]);
 }
