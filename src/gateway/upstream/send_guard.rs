@@ -37,6 +37,8 @@ pub(super) struct GuardedSocket {
     /// Present for HTTP/2, where a request begins only with the frame that opens its stream.
     frames: Option<OutgoingFrames>,
     on_server_close: Option<oneshot::Sender<()>>,
+    /// Whether a write has found a reset. The kernel reports that only once.
+    was_reset: bool,
 }
 
 /// The send state of the current request, shared by a [`GuardedSocket`] and the sender.
@@ -72,7 +74,8 @@ impl GuardedSocket {
             resets: AtomicBool::new(false),
         });
         let frames = (version == Version::HTTP_2).then(OutgoingFrames::new);
-        (Self { socket, watch: watch.clone(), frames, on_server_close: None }, watch)
+        let guard = Arc::clone(&watch);
+        (Self { socket, watch, frames, on_server_close: None, was_reset: false }, guard)
     }
 
     /// Resolves once a read has found the end of the connection, and fails if it is dropped first.
@@ -104,6 +107,20 @@ impl GuardedSocket {
             self.tcp().set_linger(Some(Duration::ZERO))?;
         }
         Ok(())
+    }
+
+    /// Whether the rest of the request should be discarded, although writing it has failed.
+    ///
+    /// gunicorn answers a large upload with 401 before it has read the body, and then closes. The
+    /// next write fails, but the response is waiting in the receive buffer. hyper would end the
+    /// connection at that error. If it reads on instead, it finds the response, or else the end of
+    /// the connection, which fails the request as before.
+    fn discards_rest<T>(&mut self, written: &Poll<io::Result<T>>) -> bool {
+        let Poll::Ready(Err(error)) = written else { return false };
+        let is_reset = error.kind() == io::ErrorKind::ConnectionReset;
+        let is_closed = is_reset || error.kind() == io::ErrorKind::BrokenPipe;
+        self.was_reset |= is_reset;
+        is_closed && self.frames.is_none() && self.watch.touched()
     }
 
     /// Lets the connection close normally, now that the server has begun to respond.
@@ -217,6 +234,10 @@ impl AsyncRead for GuardedSocket {
         let bytes = &buffer.filled()[before..];
         if bytes.is_empty() {
             self.report_server_close();
+            // A reset may have cut off a response that only the end of the connection delimits.
+            if self.was_reset {
+                return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+            }
         } else {
             self.after_read()?;
             self.watch.greeting.get_or_init(|| server_version(bytes));
@@ -240,7 +261,7 @@ impl AsyncWrite for GuardedSocket {
             return result;
         }
         self.watch.written(&result);
-        result
+        if self.discards_rest(&result) { Poll::Ready(Ok(bytes.len())) } else { result }
     }
 
     fn poll_write_vectored(
@@ -255,6 +276,9 @@ impl AsyncWrite for GuardedSocket {
         self.before_write()?;
         let result = Pin::new(&mut self.socket).poll_write_vectored(cx, slices);
         self.watch.written(&result);
+        if self.discards_rest(&result) {
+            return Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()));
+        }
         result
     }
 
@@ -263,7 +287,8 @@ impl AsyncWrite for GuardedSocket {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
+        let result = Pin::new(&mut self.socket).poll_flush(cx);
+        if self.discards_rest(&result) { Poll::Ready(Ok(())) } else { result }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
