@@ -46,10 +46,12 @@ pub(crate) fn refuse_hidden(
     }
 }
 
-/// Rejects multiple `Content-Type` headers, since the gateway and the upstream might use different
-/// ones.
+/// Rejects `Content-Type` lines that differ, since the gateway and the upstream might use different
+/// ones. A client that sets the type both by default and for its call sends the same line twice.
 pub(crate) fn reject_duplicate_content_type(headers: &HeaderMap) -> Result<(), Problem> {
-    match headers.get_all(CONTENT_TYPE).iter().nth(1) {
+    let mut lines = headers.get_all(CONTENT_TYPE).iter();
+    let first = lines.next();
+    match lines.find(|line| Some(*line) != first) {
         Some(_) => Err(Problem::invalid("more than one Content-Type")),
         None => Ok(()),
     }

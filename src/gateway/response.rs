@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::response::Response;
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use hyper::ext::ReasonPhrase;
 use protocol::command::Replay;
 use protocol::internal::Outcome;
 use protocol::internal::execution::{ClientResponse, UnknownCause};
@@ -100,13 +101,16 @@ fn passed_through(upstream_reply: UpstreamResponse) -> Response {
 }
 
 /// Forwards the upstream's response to this request.
-fn own(upstream_reply: UpstreamResponse) -> Response {
+fn own(mut upstream_reply: UpstreamResponse) -> Response {
     let body = match upstream_reply.body {
         UpstreamBody::Whole(bytes) => Body::from(bytes),
         UpstreamBody::Flowing(rest) => rest.into_body(),
     };
     let mut response = Response::new(body);
     *response.status_mut() = upstream_reply.head.status;
+    if let Some(reason) = upstream_reply.head.extensions.remove::<ReasonPhrase>() {
+        response.extensions_mut().insert(reason);
+    }
     *response.headers_mut() = response_headers(upstream_reply.head.headers);
     // The server recomputes the length, and the gateway sets the expiry.
     for rewritten in [&CONTENT_LENGTH, &EXPIRES] {
@@ -146,6 +150,10 @@ fn stored(stored: StoredResponse) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() =
         StatusCode::from_u16(stored.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    // The API's phrase is not stored, and hyper would write "<none>" for a status such as 299.
+    if response.status().canonical_reason().is_none() {
+        response.extensions_mut().insert(ReasonPhrase::from_static(b""));
+    }
     for line in stored.headers {
         let name = HeaderName::from_bytes(line.name.as_bytes());
         // Stored headers were valid when received, so none is dropped here.

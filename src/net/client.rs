@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::header::HOST;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::handshake;
+use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -58,7 +58,9 @@ impl Client {
     }
 
     async fn over(socket: Socket<TcpStream>, host: String) -> Result<Self, String> {
-        let shaken = handshake(TokioIo::new(socket)).await;
+        let mut client = http1::Builder::new();
+        client.allow_obsolete_multiline_headers_in_responses(true);
+        let shaken = client.handshake(TokioIo::new(socket)).await;
         let (requests, connection) = shaken.map_err(|error| format!("{host}: {error}"))?;
         // The task ends when the sender is dropped. Errors also surface through the sender.
         let sender = Http1Sender::spawn(requests, async move { drop(connection.await) });

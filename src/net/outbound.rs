@@ -103,6 +103,7 @@ impl Pool {
     fn new(connector: &Connector, tls: Option<&ClientTls>, idle_max: usize) -> Self {
         let mut builder = Client::builder(TokioExecutor::new());
         builder
+            .http1_allow_obsolete_multiline_headers_in_responses(true)
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(idle_max);

@@ -61,6 +61,8 @@ impl Sender {
             return sender.map(Self::Http2).map_err(axum::Error::new);
         }
         let (requests, connection) = http1::Builder::new()
+            // nginx sends a value on two lines if its configuration has it so (RFC 9112, 5.2).
+            .allow_obsolete_multiline_headers_in_responses(true)
             .max_headers(HEAD_LINES_MAX)
             .max_header_size(HEAD_BYTES_MAX)
             .max_buf_size(BUFFER_BYTES_MAX)
