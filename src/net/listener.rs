@@ -180,6 +180,7 @@ pub(crate) async fn serve_routes(
     drain: Duration,
 ) -> bool {
     let Port { listener, tls, connections_max, rules, threads } = port;
+    write_timeout::limit_unsent_bytes(&listener);
     let mut slots = Slots::new(connections_max);
     let mut connections = JoinSet::new();
     if rules.proxy {

@@ -69,6 +69,10 @@ impl DeliveryTracker {
             sleep_until(since.unwrap_or_else(Instant::now) + timeout).await;
             if since.is_some() && self.sent().since == since {
                 metrics::counter!(crate::telemetry::metrics::api::LEFT).increment(1);
+                tracing::warn!(
+                    "a response was cut off, because its client read less than 64 KiB in {}",
+                    humantime::format_duration(timeout)
+                );
                 return;
             }
         }

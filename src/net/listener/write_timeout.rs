@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::io::AsyncWrite;
+use tokio::net::TcpListener;
 use tokio_io_timeout::TimeoutWriter;
 
 /// How long a write may make no progress by default.
@@ -20,6 +21,22 @@ pub(super) fn with_write_timeout<S: AsyncWrite>(stream: S, timeout: Duration) ->
     stream.set_timeout(Some(timeout));
     Box::pin(stream)
 }
+
+/// Makes the connections of `listener` report a slow reader's progress in small steps.
+///
+/// A send buffer grows to megabytes, and Linux wakes its writer only when a third of it is free. A
+/// client that reads 32 kB/s would seem to have stopped. This limits the bytes that wait in the
+/// buffer, and not those in flight, so it does not slow down a distant client.
+#[cfg(target_os = "linux")]
+pub(super) fn limit_unsent_bytes(listener: &TcpListener) {
+    const UNSENT_BYTES_MAX: u32 = 16 << 10;
+    if let Err(error) = socket2::SockRef::from(listener).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+        tracing::warn!(%error, "cannot set TCP_NOTSENT_LOWAT, so slow clients may be cut off");
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn limit_unsent_bytes(_: &TcpListener) {}
 
 #[cfg(test)]
 mod tests {
