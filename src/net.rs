@@ -20,5 +20,6 @@ pub(crate) mod read_buffers;
 pub(crate) mod resolver;
 pub(crate) mod rpc;
 pub mod shutdown;
+pub(crate) mod surrogates;
 pub(crate) mod text_file;
 pub mod tls;

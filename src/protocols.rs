@@ -111,7 +111,7 @@ impl Protocol {
 
     /// All the JSON of a request, which may be a batch, if it is valid.
     pub(crate) fn document<'a>(self, request: &FieldSource<'a>) -> Option<&'a RawValue> {
-        raw_json::parse(match self {
+        raw_json::parse_for_fields(match self {
             Self::Graphql => graphql::operations(request.content_type, request.body)?,
             Self::Http | Self::JsonRpc | Self::ServerAction => request.body,
         })

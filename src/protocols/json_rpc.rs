@@ -16,7 +16,7 @@ pub(super) const FINGERPRINT_VERSION: u8 = 0x82;
 
 /// Returns `None` if `body` is not JSON-RPC.
 pub(super) fn message(body: &[u8]) -> Option<Message> {
-    Message::of(raw_json::parse(body)?)
+    Message::of(raw_json::parse_for_fields(body)?)
 }
 
 /// The event that is stored of a [stream of progress](super::RequestShape::has_progress).

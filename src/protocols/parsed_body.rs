@@ -6,6 +6,7 @@ use bytes::Bytes;
 use protocol::fields::{JsonDocument, JsonPointer};
 
 use super::{FieldSource, Protocol, graphql};
+use crate::net::surrogates;
 use crate::problem::Problem;
 
 /// The documents of one body. They are as large as the body and outside the memory budget, so they
@@ -32,6 +33,22 @@ impl Protocol {
     ///
     /// If one of them may have a value elsewhere, such as in a batch.
     pub(crate) fn json(
+        self,
+        source: &FieldSource<'_>,
+        body: &Bytes,
+        pointers: &[&JsonPointer],
+        parsed: &ParsedBody,
+    ) -> Result<ParsedJson, Problem> {
+        let mut json = self.strict_json(source, body, pointers, parsed)?;
+        if json.document.is_none() {
+            let repaired = surrogates::repaired(&json.text, pointers);
+            json.document = repaired.and_then(|text| JsonDocument::read(&text)).map(Arc::new);
+        }
+        Ok(json)
+    }
+
+    /// Like [`Self::json`], but an unpaired surrogate anywhere leaves the text without a document.
+    fn strict_json(
         self,
         source: &FieldSource<'_>,
         body: &Bytes,

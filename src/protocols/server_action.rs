@@ -8,6 +8,7 @@
 use http::{HeaderMap, HeaderName};
 use memchr::memmem;
 use protocol::fingerprint::{is_multipart_form, parts_named};
+use serde_json::value::RawValue;
 
 use super::{FieldSource, Normalized};
 use crate::net::{json, raw_json};
@@ -36,14 +37,22 @@ pub(crate) fn is_server_action(headers: &HeaderMap) -> bool {
 pub(crate) fn submitted_values<'a>(request: &FieldSource<'a>, name: &str) -> Vec<&'a [u8]> {
     let named =
         |prefix| parts_named(request.content_type?, request.body, &format!("{prefix}{name}"));
-    prefixes(request).into_iter().flatten().filter_map(named).flatten().collect()
+    prefixes(request, raw_json::parse_for_fields)
+        .into_iter()
+        .flatten()
+        .filter_map(named)
+        .flatten()
+        .collect()
 }
 
 /// What precedes the name of each field of the submitted form.
-fn prefixes(request: &FieldSource<'_>) -> Option<[String; 2]> {
+fn prefixes(
+    request: &FieldSource<'_>,
+    parse: fn(&[u8]) -> Option<&RawValue>,
+) -> Option<[String; 2]> {
     let content_type = request.content_type.filter(|it| is_multipart_form(it))?;
     let [arguments] = parts_named(content_type, request.body, "0")?[..] else { return None };
-    let references = json::elements(raw_json::parse(arguments)?).filter_map(json::string);
+    let references = json::elements(parse(arguments)?).filter_map(json::string);
     let forms = references.filter_map(|it| u32::from_str_radix(it.strip_prefix("$K")?, 16).ok());
     forms.last().map(|form| [format!("_{form}_"), format!("{form}_")])
 }
@@ -52,7 +61,8 @@ fn prefixes(request: &FieldSource<'_>) -> Option<[String; 2]> {
 /// ended: with that result as an argument, and to the page that it has redirected to.
 pub(super) fn normalized(request: &FieldSource<'_>) -> Option<Normalized> {
     const NAME: &[u8] = b"\r\nContent-Disposition: form-data; name=\"";
-    let (action, prefixes) = (request.headers.get(ACTION)?.to_str().ok()?, prefixes(request)?);
+    let action = request.headers.get(ACTION)?.to_str().ok()?;
+    let prefixes = prefixes(request, raw_json::parse)?;
     let (first_line, mut rest) = request.body.split_at(memmem::find(request.body, b"\r\n")?);
     let (delimiter, mut body) = ([b"\r\n", first_line].concat(), first_line.to_vec());
     while let Some(end) = memmem::find(rest, &delimiter) {

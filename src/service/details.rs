@@ -179,7 +179,8 @@ impl NewDetails<'_> {
             content_type: request.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes),
             body,
         });
-        let document = raw_json::parse(source.map_or(body, |it| self.protocol.json_text(&it)));
+        let text = source.map_or(body, |it| self.protocol.json_text(&it));
+        let document = raw_json::parse_for_fields(text);
         let value = |field: &Source| match field {
             Source::Field(Field::Json(pointer)) => {
                 raw_json::scalar(raw_json::select(document?, pointer)?)

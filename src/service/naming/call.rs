@@ -5,6 +5,7 @@ use http::header::HOST;
 use protocol::key::NaturalKey;
 
 use crate::config::{Field, Policy, RouteMatch, Source};
+use crate::net::surrogates;
 use crate::problem::Problem;
 use crate::service::claim_input::{ClaimContent, HttpRequest};
 use crate::service::record_key::RecordKey;
@@ -112,7 +113,11 @@ impl Call {
                 Some(RecordKey::Natural(request.natural_key(route.settings)?))
             }
             Some(ClaimContent::Payload(payload)) if is_json && !members.is_empty() => {
-                Some(RecordKey::Natural(NaturalKey::of(payload, members)?))
+                let key = NaturalKey::of(payload, members).or_else(|error| {
+                    let repaired = surrogates::repaired(payload, &Vec::from_iter(members));
+                    NaturalKey::of(&repaired.ok_or(error)?, members)
+                });
+                Some(RecordKey::Natural(key?))
             }
             Some(ClaimContent::Payload(_) | ClaimContent::Opaque(_)) | None => None,
         };
