@@ -53,6 +53,9 @@ mod trusted_header;
 /// Maximum API key length. Longer values are not hashed.
 const KEY_BYTES_MAX: usize = 512;
 
+/// The longest token that is verified even if passthrough or forward auth could take the request.
+const SHORT_TOKEN_BYTES_MAX: usize = 8 * 1024;
+
 /// The policy's tenants and their credentials.
 ///
 /// API keys are looked up by SHA-256 digest. Timing can reveal information only about digests, not
@@ -290,6 +293,7 @@ impl Tenants {
         }
         let Some(secret) = self.secret(headers) else { return Ok(None) };
         match api_key(&secret) {
+            None if self.delegates_long_token(headers, &secret) => Ok(None),
             None if headers.contains_key(AUTHORIZATION) => self.token(&secret, now).await,
             caller => Ok(caller),
         }
@@ -470,7 +474,7 @@ fn basic_user(headers: &HeaderMap) -> Option<Vec<u8>> {
     let mut lines = headers.get_all(AUTHORIZATION).iter();
     let (Some(line), None) = (lines.next(), lines.next()) else { return None };
     let (scheme, rest) = line.as_bytes().split_at_checked("Basic ".len())?;
-    let is_read = scheme.eq_ignore_ascii_case(b"Basic ") && rest.len() <= TOKEN_BYTES_MAX;
+    let is_read = scheme.eq_ignore_ascii_case(b"Basic ") && rest.len() <= SHORT_TOKEN_BYTES_MAX;
     let mut user = is_read.then(|| BASE64.decode(rest.trim_ascii()).ok()).flatten()?;
     // Keys contain no colon, so the separator must be the last byte.
     (user.pop() == Some(b':') && !user.is_empty() && !user.contains(&b':')).then_some(user)

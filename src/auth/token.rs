@@ -12,8 +12,8 @@ use thiserror::Error;
 
 use crate::config::jwks::{Algorithm, VerifyingKey};
 
-/// Maximum token length, matching common limits on header lines.
-pub(super) const TOKEN_BYTES_MAX: usize = 8 * 1024;
+/// Maximum token length. Microsoft Entra lists up to 200 groups, which alone take over 10 KiB.
+pub(super) const TOKEN_BYTES_MAX: usize = 32 * 1024;
 
 /// Allowed clock skew relative to the issuer.
 pub(super) const LEEWAY: Millis = Millis::from_secs(30);

@@ -38,7 +38,7 @@ pub struct AuthSettings {
 pub struct JwtSettings {
     /// The required `iss` claim.
     pub issuer: String,
-    /// The value that the `aud` claim must equal or contain.
+    /// The value that the `aud` claim must equal or contain; the first, if the policy lists several.
     pub audience: String,
     /// The file of the issuer's public keys, a JWK Set (RFC 7517). Empty with `jwks_url`.
     pub jwks_file: PathBuf,
@@ -186,7 +186,7 @@ pub(super) fn exactly_one(section: &Section<'_>, first: &'static str, second: &'
 
 fn jwt(section: &Section<'_>) -> Option<(JwtSettings, JwtOptions)> {
     let issuer = text(section, "issuer");
-    let audience = text(section, "audience");
+    let audiences = audiences(section);
     exactly_one(section, "tenant_claim", "tenant");
     let (tenant_claim, tenant) = (if_set(section, "tenant_claim", text), tenant_name(section));
     exactly_one(section, "jwks_file", "jwks_url");
@@ -203,13 +203,26 @@ fn jwt(section: &Section<'_>) -> Option<(JwtSettings, JwtOptions)> {
             format!("\"issuer\" is matched literally, except for one {TENANT_PLACEHOLDER}");
         section.findings.warn(&issuer.at, "issuer-placeholder", message);
     }
+    let audiences = audiences?;
     let settings = JwtSettings {
         issuer: issuer.value,
-        audience: audience?.value,
+        audience: audiences.first()?.clone(),
         jwks_file: jwks_file.unwrap_or_default(),
         tenant_claim: tenant_claim.map(|claim| claim.value).unwrap_or_default(),
     };
-    Some((settings, JwtOptions { jwks_url, tenant, accepts_id_tokens }))
+    let audience_list = section.is_list("audience").then_some(audiences);
+    Some((settings, JwtOptions { jwks_url, tenant, accepts_id_tokens, audience_list }))
+}
+
+/// Reads `audience`, which is one string or a list of at least one.
+fn audiences(section: &Section<'_>) -> Option<Vec<String>> {
+    let texts = section.require("audience", section.text_or_texts("audience"))?;
+    if texts.is_empty() || texts.iter().any(|text| !(1..=TEXT_MAX).contains(&text.value.len())) {
+        let rule = format!("must be a string of 1 to {TEXT_MAX} bytes, or a list of such strings");
+        section.wrong_value("audience", &rule);
+        return None;
+    }
+    Some(texts.into_iter().map(|text| text.value.to_owned()).collect())
 }
 
 /// Resolves the JWKS path relative to the policy. Validates the file too, because an unusable one

@@ -129,9 +129,10 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
     let (cors, audit_retention) = (cors::read(section), audit::retention(section));
     let limited = rate_limit(section);
     let mut keys = HashMap::new();
-    let (auth, auth_options) = auth::read(section, &mut keys).unzip();
+    let auth = auth::read(section, &mut keys);
     let tenants = all_tenants(section, tenant_blocks, &mut keys, homes.as_deref());
     let admins = admins::read(section, &mut keys, auth.as_ref());
+    let (auth, auth_options) = auth.unzip();
     let empty = DeTable::new();
     let services = Services::read(section);
     let (unlisted, operations) = operations(section, &empty, auth.as_ref(), &services);

@@ -51,9 +51,9 @@ impl Provider {
         let key = self.keys.key(&token.kid).await?;
         let key = key.ok_or_else(|| rejected(TokenError::UnknownKey))?;
         let claims = token.verify(&key, now).map_err(rejected)?;
-        let SsoSettings { client_id, audience, tenant_audience, .. } = &self.settings;
+        let SsoSettings { client_id, audience, tenant_audiences, .. } = &self.settings;
         let is_for = |wanted: &str| audiences(&claims).any(|name| name == wanted);
-        if tenant_audience.as_deref().is_some_and(is_for) {
+        if tenant_audiences.iter().any(|name| is_for(name)) {
             return Err(unauthenticated("the token is a tenant's: it has the [auth.jwt] audience"));
         }
         // Keycloak lists a client in the audience of tokens that it issues to other clients.

@@ -184,7 +184,7 @@ async fn sign_in_binds_the_challenge_and_the_nonce() {
         (200, issued("acr", json!("1")), "ey"),
         (200, issued("nonce", json!("other")), "401 the ID token belongs to another sign-in"),
         (200, issued("nonce", Value::Null), "401 the ID token belongs to another sign-in"),
-        (200, issued("groups", json!(vec!["a group"; 1000])), "401 the ID token exceeds"),
+        (200, issued("groups", json!(vec!["a group"; 4000])), "401 the ID token exceeds"),
         (200, json!({ "access_token": "a" }), "401 the identity provider sent no ID token"),
         (400, json!({ "error": "invalid_grant" }), "401 the identity provider refused: invalid_g"),
         (502, Value::Null, "503 the identity provider is unavailable"),

@@ -4,7 +4,7 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 
-use super::{Credentials, Identity, Tenants};
+use super::{Credentials, Identity, SHORT_TOKEN_BYTES_MAX, Tenants};
 use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{Callers, CredentialSource};
 use crate::net::listener::Client;
@@ -22,6 +22,18 @@ impl Tenants {
     ) -> Option<Credentials<'a>> {
         let may_be_guest = || callers.tenant.is_some() && !self.has_credential_header(headers);
         Credentials::find(headers, sources).filter(|it| !(it.are_only_pieces() && may_be_guest()))
+    }
+
+    /// Whether the request has a long token, and is left to passthrough or forward auth.
+    ///
+    /// Releases up to 0.11.0 verified no such token, so its caller's live keys are named after the
+    /// delegate. They would run again under the token's subject.
+    pub(super) fn delegates_long_token(&self, headers: &HeaderMap, token: &[u8]) -> bool {
+        let options = &self.shared.options;
+        let forward = options.forward.as_ref().map(|forward| &forward.from);
+        let sources = forward.or(options.passthrough.as_ref().map(|passthrough| &passthrough.from));
+        token.len() > SHORT_TOKEN_BYTES_MAX
+            && sources.is_some_and(|sources| Credentials::find(headers, sources).is_some())
     }
 
     pub(super) fn has_credential_header(&self, headers: &HeaderMap) -> bool {

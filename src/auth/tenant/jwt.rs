@@ -20,6 +20,7 @@ const ENTRA_V1: &str = "https://sts.windows.net/";
 #[derive(Debug)]
 pub(super) struct TokenVerifier {
     settings: JwtSettings,
+    audiences: Vec<String>,
     fixed_tenant: Option<Arc<str>>,
     accepts_id_tokens: bool,
     keys: Arc<KeySource>,
@@ -48,6 +49,7 @@ impl TokenVerifier {
         };
         Self {
             settings: settings.clone(),
+            audiences: options.audiences(settings).map(str::to_owned).collect(),
             fixed_tenant: options.tenant.clone(),
             accepts_id_tokens: options.accepts_id_tokens,
             keys: Arc::new(keys),
@@ -60,6 +62,7 @@ impl TokenVerifier {
         let tenant_claim = settings.tenant_claim.clone();
         (settings.issuer == self.settings.issuer).then(|| Self {
             settings: JwtSettings { tenant_claim, ..self.settings.clone() },
+            audiences: self.audiences.clone(),
             fixed_tenant: options.tenant.clone(),
             accepts_id_tokens: self.accepts_id_tokens,
             keys: Arc::clone(&self.keys),
@@ -112,7 +115,8 @@ impl TokenVerifier {
         if text("token_use") == Some("id") && !self.accepts_id_tokens {
             return Err(TokenError::IdToken);
         }
-        let subject = text("sub").filter(|it| is_subject(it)).ok_or(TokenError::Subject)?;
+        let subject = claims.get("sub").and_then(identifier);
+        let subject = subject.filter(|it| is_subject(it)).ok_or(TokenError::Subject)?;
         Ok(Bearer { tenant: tenant.to_owned(), subject: subject.to_owned() })
     }
 
@@ -132,20 +136,28 @@ impl TokenVerifier {
     fn is_audience(&self, name: &str) -> bool {
         // Entra's v1.0 tokens have the client ID or its default URI, whichever was requested.
         let is_entra_v1 = self.settings.issuer.starts_with(ENTRA_V1);
-        let own = Some(self.settings.audience.as_str());
-        Some(name) == own || (is_entra_v1 && name.strip_prefix("api://") == own)
+        let client_id = name.strip_prefix("api://").filter(|_| is_entra_v1);
+        self.audiences.iter().any(|own| own == name || Some(own.as_str()) == client_id)
     }
+}
+
+/// A string, or the digits of an integer. `42` and `"42"` name the same tenant or caller.
+fn identifier(claim: &Value) -> Option<&str> {
+    let Value::Number(number) = claim else { return claim.as_str() };
+    let text = number.as_str();
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    digits.bytes().all(|byte| byte.is_ascii_digit()).then_some(text)
 }
 
 /// The name in `"acme"`, `["acme"]` or `{"acme": {…}}`. `{"id": "acme"}` has none: reading it as
 /// "id" would merge all tenants.
 fn sole_name(claim: &Value) -> Option<&str> {
     match claim {
-        Value::Array(items) if items.len() == 1 => items[0].as_str(),
+        Value::Array(items) if items.len() == 1 => identifier(&items[0]),
         Value::Object(members) if members.len() == 1 => {
             members.iter().find(|(_, value)| value.is_object()).map(|(name, _)| name.as_str())
         }
-        other => other.as_str(),
+        other => identifier(other),
     }
 }
 

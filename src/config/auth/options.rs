@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use http::{HeaderName, Uri};
 
+use super::JwtSettings;
+
 static API_KEY_HEADER: HeaderName = HeaderName::from_static("x-api-key");
 
 #[derive(Clone, Debug, Default)]
@@ -39,6 +41,19 @@ pub(crate) struct JwtOptions {
     pub(crate) tenant: Option<Arc<str>>,
     /// Whether tokens with `token_use = "id"` are accepted.
     pub(crate) accepts_id_tokens: bool,
+    /// Every `audience`, if that is a list. The public settings have only the first.
+    pub(crate) audience_list: Option<Vec<String>>,
+}
+
+impl JwtOptions {
+    /// The audiences of which a token must have one.
+    pub(crate) fn audiences<'a>(
+        &'a self,
+        settings: &'a JwtSettings,
+    ) -> impl Iterator<Item = &'a str> {
+        let single = std::slice::from_ref(&settings.audience);
+        self.audience_list.as_deref().unwrap_or(single).iter().map(String::as_str)
+    }
 }
 
 /// `[auth.passthrough]`.

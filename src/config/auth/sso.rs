@@ -1,6 +1,6 @@
 //! Reads `[sso]`: the OpenID Connect provider of admins.
 
-use super::options::Endpoint;
+use super::options::{AuthOptions, Endpoint, JwtOptions};
 use super::{AuthSettings, JwtSettings, delegated, if_set, optional, text};
 use crate::config::syntax::section::Section;
 
@@ -20,19 +20,23 @@ pub(crate) struct SsoSettings {
     pub(crate) groups_claim: String,
     /// The scopes to request besides `openid`. By default, they follow the provider's metadata.
     pub(crate) scopes: Option<Vec<String>>,
-    /// The audience of tenants' tokens, if the same issuer signs them.
-    pub(crate) tenant_audience: Option<String>,
+    /// The audiences of tenants' tokens, if the same issuer signs them.
+    pub(crate) tenant_audiences: Vec<String>,
 }
 
 /// Returns `Some(None)` if the table is absent and `None` if it is invalid.
 pub(in crate::config) fn read(
     root: &Section<'_>,
-    auth: Option<&AuthSettings>,
+    auth: Option<&(AuthSettings, AuthOptions)>,
 ) -> Option<Option<SsoSettings>> {
-    optional(root, "sso", |section| settings(section, auth.and_then(|it| it.jwt.as_ref())))
+    let jwt = auth.and_then(|(settings, options)| Some((settings.jwt.as_ref()?, &options.jwt)));
+    optional(root, "sso", |section| settings(section, jwt))
 }
 
-fn settings(section: &Section<'_>, jwt: Option<&JwtSettings>) -> Option<SsoSettings> {
+fn settings(
+    section: &Section<'_>,
+    jwt: Option<(&JwtSettings, &JwtOptions)>,
+) -> Option<SsoSettings> {
     let endpoint = delegated::endpoint(section, "issuer");
     let client_id = text(section, "client_id");
     let audience = if_set(section, "audience", text);
@@ -43,9 +47,12 @@ fn settings(section: &Section<'_>, jwt: Option<&JwtSettings>) -> Option<SsoSetti
     if issuer.contains(['?', '#', '{']) || issuer.contains("/.well-known/") {
         section.wrong_value("issuer", "must be exactly the \"iss\" of the provider's tokens");
     }
-    let tenant_audience = jwt.filter(|it| it.is_issuer(issuer)).map(|it| it.audience.clone());
+    let tenant_audiences = match jwt.filter(|(settings, _)| settings.is_issuer(issuer)) {
+        Some((settings, options)) => options.audiences(settings).map(str::to_owned).collect(),
+        None => Vec::new(),
+    };
     for own in client_id.iter().chain(&audience) {
-        if tenant_audience.as_ref() == Some(&own.value) {
+        if tenant_audiences.contains(&own.value) {
             let message = "this is also the \"audience\" of [auth.jwt], so tenants' tokens would \
                            look like admins'; register a separate application for [sso]";
             section.findings.error(&own.at, "shared-audience", message);
@@ -58,7 +65,7 @@ fn settings(section: &Section<'_>, jwt: Option<&JwtSettings>) -> Option<SsoSetti
         audience: audience.map(|it| it.value),
         groups_claim: groups_claim.map_or_else(|| "groups".to_owned(), |it| it.value),
         scopes,
-        tenant_audience,
+        tenant_audiences,
     })
 }
 

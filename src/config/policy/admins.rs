@@ -8,7 +8,7 @@ use crate::config::auth::sso::{self, SSO_PREFIX, SsoSettings};
 use crate::config::auth::{exactly_one, if_set, text};
 use crate::config::operation::lint;
 use crate::config::syntax::section::Section;
-use crate::config::{AdminSettings, AuthSettings, Role};
+use crate::config::{AdminSettings, AuthOptions, AuthSettings, Role};
 
 /// A role, and the tenants that it applies to.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub(crate) struct AdminOptions {
 pub(super) fn read(
     root: &Section<'_>,
     keys: &mut Keys,
-    auth: Option<&AuthSettings>,
+    auth: Option<&(AuthSettings, AuthOptions)>,
 ) -> Option<(Vec<AdminSettings>, AdminOptions)> {
     let sso = sso::read(root, auth);
     let tables = root.tables("admin", "[[admin]]", None);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use cluster::SubmitError;
 use cluster::features::{
     BASELINE, ENVELOPES, FORMER_NAMINGS, LARGE_POLICIES, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7,
-    RELEASE_0_8, RELEASE_0_10, REST_ROUTES, SUPPORTED,
+    RELEASE_0_8, RELEASE_0_10, RELEASE_0_12, REST_ROUTES, SUPPORTED,
 };
 use cluster::meta::{INLINE_POLICY_BYTES_MAX, PolicyDocument};
 use futures_util::future::try_join_all;
@@ -111,8 +111,11 @@ fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + 
     let had_former_names =
         policy.with_former().flat_map(Policy::listed).any(|it| it.former_names.is_some());
     let had_secret_list = policy.with_former().any(|it| it.auth_options.trusted_secrets.is_list);
+    let had_audience_list =
+        policy.with_former().any(|it| it.auth_options.jwt.audience_list.is_some());
 
     let values = [
+        (RELEASE_0_12, "auth.jwt.audience = [...]", had_audience_list),
         (RELEASE_0_10, "operation.former_names", had_former_names),
         (RELEASE_0_10, "auth.trusted_header.secret_sha256 = [...]", had_secret_list),
         (RELEASE_0_8, "auth.forward.caller = [...]", forward.is_some_and(|it| it.has_caller_list)),
@@ -201,4 +204,24 @@ pub(super) async fn refuse_live_keys(backend: &Store, plan: &Plan) -> Result<(),
     let live = try_join_all(backend.status().shards.into_iter().map(|it| scan(it.shard))).await?;
     let found: BTreeSet<_> = live.into_iter().flatten().filter_map(concerned).collect();
     if found.is_empty() { Ok(()) } else { Err(ApplyError::NamingsPending(listed(&found))) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn only_a_list_of_audiences_waits_for_its_feature_version() {
+        for (audience, expected) in [("'web'", None), ("['web']", Some(RELEASE_0_12))] {
+            let text = format!(
+                "[auth.jwt]\nissuer = 'https://id.example'\ntenant = 'app'\n\
+                 jwks_url = 'https://id.example/keys'\naudience = {audience}\n"
+            );
+            let (policy, _) = Policy::parse(Path::new("policy.toml"), &text).unwrap();
+            let mut values = newer_values(&policy).filter(|(name, _)| name.contains("audience"));
+            assert_eq!(values.next().map(|(_, since)| since), expected);
+        }
+    }
 }

@@ -139,3 +139,71 @@ fn only_a_trusted_gateway_chooses_the_tenant() {
         assert_eq!(upstream.ledger().len(), 2);
     });
 }
+
+/// A cluster whose `[auth.jwt]` has this `audience`, followed by `more`.
+async fn with_audience(upstream: &Upstream, audience: &str, more: &str) -> Cluster {
+    let jwt = "[auth.jwt]\nissuer = 'https://id.example'\njwks_file = 'jwks.json'\n\
+               tenant_claim = 'org_id'\n";
+    let text = format!("{jwt}audience = {audience}\n{more}[defaults]\nisolate = 'credential'\n");
+    let mut cluster = Setup::single(text, upstream.address).prepare();
+    Key::rsa().publish(&cluster, "first");
+    cluster.start(0, &[]);
+    cluster.ready().await;
+    cluster
+}
+
+/// Sends an order with a token of Alice in which `changed` replaces claims.
+async fn order_with(cluster: &Cluster, changed: Value) -> HttpResponse {
+    let mut claims = json!({
+        "iss": "https://id.example", "client_id": "web", "sub": "7", "org_id": "42", "exp": LATE,
+    });
+    claims.as_object_mut().unwrap().extend(changed.as_object().unwrap().clone());
+    let token = format!("Bearer {}", Key::rsa().sign(Some("first"), &claims));
+    order(cluster, &[("authorization", &token)]).await
+}
+
+fn groups(count: usize) -> Value {
+    json!({ "groups": vec!["00000000-0000-0000-0000-000000000000"; count] })
+}
+
+#[test]
+fn integer_claims_many_groups_and_each_listed_audience_name_the_same_caller() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = with_audience(&upstream, "['web', 'mobile']", "").await;
+        assert_eq!(order_with(&cluster, json!({})).await.status, 201);
+
+        let same =
+            [json!({ "org_id": 42, "sub": 7 }), json!({ "client_id": "mobile" }), groups(200)];
+        for changed in same {
+            assert!(order_with(&cluster, changed.clone()).await.is_replay(), "{changed}");
+        }
+        for changed in [
+            json!({ "org_id": 42.5 }),
+            json!({ "org_id": true }),
+            json!({ "sub": 7.0 }),
+            json!({ "client_id": "other" }),
+            groups(1000),
+        ] {
+            assert_eq!(order_with(&cluster, changed.clone()).await.status, 401, "{changed}");
+        }
+        assert_eq!(upstream.ledger().len(), 1);
+    });
+}
+
+#[test]
+fn long_token_stays_with_passthrough_if_that_reads_its_header() {
+    for (from, is_delegated) in [("header:Authorization", true), ("cookie:session", false)] {
+        run(async {
+            let upstream = Upstream::start().await;
+            let passthrough = format!(
+                "[auth.passthrough]\ntenant = 'app'\ncredentials = 'stable'\nfrom = ['{from}']\n"
+            );
+            let cluster = with_audience(&upstream, "'web'", &passthrough).await;
+            assert_eq!(order_with(&cluster, json!({})).await.status, 201);
+
+            let response = order_with(&cluster, groups(200)).await;
+            assert_eq!((response.status.as_u16(), response.is_replay()), (201, !is_delegated));
+        });
+    }
+}

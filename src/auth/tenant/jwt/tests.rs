@@ -152,7 +152,7 @@ async fn issuer_audience_subject_and_tenant_are_required_as_they_are() {
         ("iss", TokenError::Issuer, [json!("https://id.example/"), json!([ISSUER]), json!(1)]),
         ("aud", TokenError::Audience, [json!("payment"), json!(["x"]), json!({ "payments": 1 })]),
         ("sub", TokenError::Subject, [json!(""), json!(long), json!("a\nb")]),
-        ("tid", TokenError::Tenant, [json!(1), json!(["acme", "other"]), json!(null)]),
+        ("tid", TokenError::Tenant, [json!(1.5), json!(["acme", "other"]), json!(null)]),
     ] {
         assert_eq!(bench.claims(&without(claims(), name)).await, Err(error), "{name}");
         for value in values {
