@@ -25,7 +25,7 @@ use crate::problem::{Code, Problem};
 use crate::protocols::RequestShape;
 
 /// The header limits of the gateway's listener and upstream client.
-const HEADER_LINES_MAX: usize = 128;
+const HEADER_LINES_MAX: usize = 1024;
 const HEADER_BYTES_MAX: usize = 64 << 10;
 
 /// Header lines. Each character of a value is one byte (Latin-1).

@@ -141,3 +141,21 @@ fn middleware_gets_the_journal_of_a_verified_grant_from_the_record() {
         }
     });
 }
+
+#[test]
+fn middleware_may_report_as_many_header_lines_as_the_gateway_accepts() {
+    run(async {
+        let (cluster, _) = start(ANONYMOUS).await;
+        for (lines, is_stored) in [(130, true), (1023, true), (1024, false)] {
+            let key = fresh_key();
+            let grant = claim_http(&cluster, &key, &[("x-tag", "a"); 130]).await;
+            let mut response = response(201, Some("complete"));
+            let headers = response["response"]["headers"].as_array_mut().unwrap();
+            headers.extend(vec![json!(["link", "<a>"]); lines]);
+            complete_http(&cluster, &grant, response).await;
+
+            let retry = claim_http(&cluster, &key, &[]).await;
+            assert_eq!(retry["response"]["status"] == 201, is_stored, "{lines}: {retry}");
+        }
+    });
+}
