@@ -9,6 +9,7 @@ use tokio::sync::OnceCell;
 
 use crate::config::Endpoint;
 use crate::config::jwks::FILE_BYTES_MAX;
+use crate::net::header_case::HeaderCase;
 use crate::net::outbound::Outbound;
 use crate::net::tls::ClientTls;
 
@@ -34,14 +35,18 @@ impl EndpointClient {
     pub(super) async fn get(
         &self,
         headers: HeaderMap,
+        case: HeaderCase,
         timeout: Duration,
     ) -> Result<Response<Bytes>, String> {
-        self.send(Method::GET, headers, Bytes::new(), timeout).await
+        let mut request = Request::new(Bytes::new());
+        *request.headers_mut() = headers;
+        case.apply(&mut request);
+        self.send(request, timeout).await
     }
 
     /// Fetches a document. Any status but success is an error.
     pub(super) async fn document(&self, timeout: Duration) -> Result<Bytes, String> {
-        let response = self.get(HeaderMap::new(), timeout).await?;
+        let response = self.send(Request::new(Bytes::new()), timeout).await?;
         if !response.status().is_success() {
             return Err(format!("the response has status {}", response.status()));
         }
@@ -54,15 +59,15 @@ impl EndpointClient {
         timeout: Duration,
     ) -> Result<Response<Bytes>, String> {
         let media_type = HeaderValue::from_static("application/x-www-form-urlencoded");
-        let headers = HeaderMap::from_iter([(CONTENT_TYPE, media_type)]);
-        self.send(Method::POST, headers, form.into(), timeout).await
+        let mut request = Request::new(Bytes::from(form));
+        *request.method_mut() = Method::POST;
+        request.headers_mut().insert(CONTENT_TYPE, media_type);
+        self.send(request, timeout).await
     }
 
     async fn send(
         &self,
-        method: Method,
-        mut headers: HeaderMap,
-        body: Bytes,
+        mut request: Request<Bytes>,
         timeout: Duration,
     ) -> Result<Response<Bytes>, String> {
         let Endpoint { url, ca_file } = &self.endpoint;
@@ -72,11 +77,8 @@ impl EndpointClient {
             tls.map(|tls| (self.connect)(tls.as_ref())).map_err(|error| error.to_string())
         });
         // Web application firewalls often reject requests without one.
-        headers.entry(USER_AGENT).or_insert(HeaderValue::from_static("oncegate"));
-        let mut request = Request::new(body);
-        *request.method_mut() = method;
+        request.headers_mut().entry(USER_AGENT).or_insert(HeaderValue::from_static("oncegate"));
         *request.uri_mut() = url.clone();
-        *request.headers_mut() = headers;
         client.await?.send(request, timeout, FILE_BYTES_MAX as usize).await
     }
 }

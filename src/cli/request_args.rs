@@ -31,14 +31,30 @@ pub(super) struct RequestArgs {
     path: Uri,
     /// A request header; repeat the option for each one
     #[arg(short = 'H', long = "header", value_name = "NAME: VALUE")]
-    #[arg(value_parser = Unquoted(parse_header))]
-    headers: Vec<(HeaderName, HeaderValue)>,
+    #[arg(value_parser = Unquoted(TypedHeader::parse))]
+    headers: Vec<TypedHeader>,
     /// The request body, or @FILE. Without a Content-Type header, it is taken for JSON or a form
     #[arg(short = 'd', long, value_name = "TEXT")]
     body: Option<String>,
     /// The gateway's "answers_from" setting
     #[arg(long, value_name = "SOURCE", default_value = "application")]
     answers_from: AnswersFrom,
+}
+
+/// A header from the command line.
+#[derive(Clone, Debug)]
+pub(super) struct TypedHeader {
+    pub(super) header: (HeaderName, HeaderValue),
+    /// The name in the case in which it was typed.
+    pub(super) name: String,
+}
+
+impl TypedHeader {
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        let header = parse_header(text)?;
+        let name = text[..header.0.as_str().len()].to_owned();
+        Ok(Self { header, name })
+    }
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -62,6 +78,10 @@ impl RequestArgs {
         Ok(Request::from_parts(head(self, &body), body))
     }
 
+    pub(super) fn header_names(&self) -> impl Iterator<Item = &String> {
+        self.headers.iter().map(|typed| &typed.name)
+    }
+
     pub(super) fn source(&self) -> ResponseSource {
         match self.answers_from {
             AnswersFrom::Application => ResponseSource::Application,
@@ -73,7 +93,7 @@ impl RequestArgs {
 fn head(args: &RequestArgs, body: &[u8]) -> Parts {
     let (mut head, ()) = Request::new(()).into_parts();
     (head.method, head.uri) = (args.method.clone(), args.path.clone());
-    head.headers.extend(args.headers.iter().cloned());
+    head.headers.extend(args.headers.iter().map(|typed| typed.header.clone()));
     if let Some(host) = args.path.host().and_then(|host| host.parse().ok()) {
         head.headers.entry(HOST).or_insert(host);
     }

@@ -68,6 +68,7 @@ use super::probe::misused;
 use super::request_args::{RequestArgs, Unquoted, parse_header};
 use super::tls_args::TlsArgs;
 use crate::config::reconcile::ReconcilerSettings;
+use crate::net::header_case::HeaderCase;
 use crate::net::shutdown::Signals;
 use crate::server::runtime::http_runtime;
 
@@ -194,11 +195,13 @@ async fn verify(
     let template = Template::new(args, &policy).await?;
     report.has_expiry = template.settings.expiry.covers_requests();
     let tls = args.tls.tls(&args.upstream)?;
+    let of_variants = args.variants.iter().flat_map(|variant| &variant.typed_names);
     let api = Server {
         option: "--upstream".to_owned(),
         url: args.upstream.clone(),
         tls: tls.clone(),
         timeout: args.timeout,
+        case: HeaderCase::from_names(args.request.header_names().chain(of_variants)),
     };
 
     // The application may call a provider while it starts, and may create the counted tables.

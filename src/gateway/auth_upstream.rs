@@ -11,6 +11,7 @@ use http_body_util::{BodyExt, Limited};
 use super::upstream::{Reply, Upstream, Upstreams};
 use crate::auth::tenant::AuthUpstream;
 use crate::config::Policy;
+use crate::net::header_case::HeaderCase;
 
 pub(super) struct ApiReplicas {
     pub(super) policy: Arc<Policy>,
@@ -22,12 +23,13 @@ impl AuthUpstream for ApiReplicas {
         &'a self,
         target: &'a Uri,
         headers: HeaderMap,
+        case: HeaderCase,
         body_max: usize,
     ) -> BoxFuture<'a, Result<Response<Bytes>, String>> {
         Box::pin(async move {
             let service = self.policy.services.select(target.path(), &headers);
             let upstream = self.upstreams.get(service).clone();
-            let (head, body) = send(upstream, target, headers).await?.into_parts();
+            let (head, body) = send(upstream, target, headers, case).await?.into_parts();
 
             let body = Limited::new(body, body_max).collect().await;
             let body = body.map_err(|error| format!("cannot read the response body: {error}"))?;
@@ -41,11 +43,13 @@ async fn send(
     mut upstream: Upstream,
     target: &Uri,
     headers: HeaderMap,
+    case: HeaderCase,
 ) -> Result<Response<Reply>, String> {
     let request = || {
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = target.clone();
         *request.headers_mut() = headers.clone();
+        case.clone().apply(&mut request);
         request
     };
 

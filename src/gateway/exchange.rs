@@ -19,6 +19,7 @@ use super::metrics;
 use super::store_policy::StorePolicy;
 use super::streaming_body::StreamingBody;
 use super::upstream::{ClosingServer, Connection, Prefixed, Reply, SendError, Upstream};
+use crate::net::header_case::HeaderCase;
 use crate::net::rpc::{RpcProtocol, trailer_frame};
 use crate::net::tls::is_certificate_rejection;
 use crate::protocols::grpc;
@@ -37,6 +38,8 @@ pub(crate) struct UpstreamRequest {
     pub(crate) target: Uri,
     /// The headers; see [`headers::request_headers`].
     pub(crate) headers: HeaderMap,
+    /// How the client has spelled their names.
+    pub(crate) case: HeaderCase,
     /// The key to forward.
     pub(crate) key: ForwardedKey,
     /// The unmodified body.
@@ -111,6 +114,7 @@ impl UpstreamRequest {
         *request.method_mut() = self.method.clone();
         *request.uri_mut() = self.target.clone();
         *request.headers_mut() = self.headers.clone();
+        self.case.clone().apply(&mut request);
         let protected = ProtectionHeaders { key: self.key.clone(), attempt };
         headers::protect(request.headers_mut(), &protected, self.body.len());
         request

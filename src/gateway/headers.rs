@@ -11,7 +11,7 @@ use http::header::{
     ACCEPT_ENCODING, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, FORWARDED,
     HOST, TRANSFER_ENCODING, VIA,
 };
-use http::{HeaderMap, HeaderName, HeaderValue, response};
+use http::{HeaderMap, HeaderName, HeaderValue, request, response};
 use protocol::Fence;
 use protocol::derived::{derived_key, scoped_key};
 use protocol::internal::journal::is_marker;
@@ -19,6 +19,7 @@ use protocol::internal::journal::is_marker;
 use super::grant_proof::GRANT;
 use crate::auth::tenant::Tenants;
 use crate::config::{AuthSettings, Policy};
+use crate::net::header_case::HeaderCase;
 use crate::problem::PROBLEM;
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::effect::journal::JOURNAL;
@@ -125,9 +126,7 @@ pub(crate) fn request_headers(client: &HeaderMap, caller: &Caller<'_>) -> Header
     drop_connection_fields(&mut headers);
     remove_all(&mut headers, |name| NOT_FROM_CLIENTS.contains(name));
     // A handler may read its journal before the policy says so, but accepts none without `since`.
-    remove_journal_if(&mut headers, |value| {
-        value.contains("since") || caller.policy.listed().any(|it| it.resume.is_some())
-    });
+    remove_journal_if(&mut headers, |value| value.contains("since") || has_journals(caller));
     if !caller.authorization {
         caller.tenants.remove_credentials(&mut headers);
     }
@@ -145,6 +144,30 @@ pub(crate) fn request_headers(client: &HeaderMap, caller: &Caller<'_>) -> Header
     }
     add_forwarding_headers(&mut headers, caller);
     headers
+}
+
+/// The spelling of the client's names, for a protected request.
+///
+/// A header that only the gateway may set stays in lower case, even if the client has sent one of
+/// that name. Otherwise a client could hide its tenant from an API that compares names exactly.
+pub(super) fn client_case(head: &request::Parts, caller: &Caller<'_>) -> HeaderCase {
+    static ADDED: [HeaderName; 4] = [FENCE, ATTEMPT, GRANT, JOURNAL];
+    let ours = || ADDED.iter().chain(caller.tenant_header);
+    let case = HeaderCase::of(head);
+    if !ours().any(|name| head.headers.contains_key(name)) {
+        return case;
+    }
+
+    // Applications that predate journals may have a header of that name.
+    let is_ours = |name: &str| {
+        let mut owned = ours().filter(|own| **own != JOURNAL || has_journals(caller));
+        owned.any(|own| own.as_str().eq_ignore_ascii_case(name))
+    };
+    HeaderCase::from_names(case.names(&head.headers).iter().filter(|name| !is_ours(name)))
+}
+
+fn has_journals(caller: &Caller<'_>) -> bool {
+    caller.policy.listed().any(|operation| operation.resume.is_some())
 }
 
 /// Copies `headers` into a map that has room for the gateway's. A clone would have to grow.

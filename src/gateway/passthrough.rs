@@ -23,6 +23,7 @@ use super::upstream::{
 };
 use super::websocket::Handshake;
 use super::{loops, metrics, request};
+use crate::net::header_case::HeaderCase;
 use crate::net::idle::IdleTimer;
 use crate::net::listener::{BodyFault, StreamTimeout};
 use crate::problem::{Code, Executed, Problem, Style};
@@ -42,7 +43,7 @@ enum Failure {
 /// the key had no effect. `watch` receives the outcome for shadow mode.
 pub(crate) async fn pass(
     upstream: &Upstream,
-    head: Parts,
+    mut head: Parts,
     body: Body,
     caller: &Caller<'_>,
     style: Style,
@@ -58,6 +59,7 @@ pub(crate) async fn pass(
     let is_sized = body.size_hint().exact().is_some();
     let mut outgoing = Request::new(body);
     *outgoing.headers_mut() = headers::request_headers(&head.headers, caller);
+    HeaderCase::take(&mut head).apply(&mut outgoing);
     loops::mark(outgoing.headers_mut(), &head);
     if !is_sized {
         // Without this header, hyper omits a GET body of unknown length.
@@ -191,6 +193,7 @@ fn copy_of(request: &Request<Body>) -> Request<Body> {
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();
     *copy.headers_mut() = request.headers().clone();
+    *copy.extensions_mut() = request.extensions().clone();
     copy
 }
 

@@ -359,6 +359,7 @@ impl Gateway {
             journal.forbid_prefix();
         }
         let (method, target) = (head.method.clone(), request::target(head));
+        let case = headers::client_case(head, &caller);
         Job {
             backend,
             upstream: self.upstream_for(matched, head, identity, &headers),
@@ -368,7 +369,7 @@ impl Gateway {
             timing: matched.settings.timing,
             watch: Watch::new(self.advisor(matched, head)),
             resumes: matched.settings.resume.map(|_| operation.name.clone()),
-            outgoing: UpstreamRequest { target, headers, method, key, body },
+            outgoing: UpstreamRequest { target, headers, case, method, key, body },
             store_policy,
             terms: response_options(operation, &self.shared.traffic),
             waiting: ClientPresence::default(),

@@ -26,6 +26,7 @@ use super::headers::{ForwardedKey, KEY};
 use super::store_policy::StorePolicy;
 use super::upstream::Upstream;
 use crate::config::ReplayMode;
+use crate::net::header_case::HeaderCase;
 use crate::net::listener::validate::same_authority;
 use crate::service::backend::Store;
 use crate::service::replay;
@@ -44,6 +45,7 @@ pub(crate) struct Refresh {
     name: RecordName,
     operation: Option<String>,
     headers: HeaderMap,
+    case: HeaderCase,
     store_policy: StorePolicy,
     waiting: ClientPresence,
     /// The request URL, for resolving a relative `Location`.
@@ -71,6 +73,7 @@ impl Refresh {
             name: job.claim.name.clone(),
             operation: job.claim.operation.clone(),
             headers: headers(&job.outgoing),
+            case: job.outgoing.case.clone(),
             store_policy: job.store_policy.for_refresh(),
             waiting: job.waiting.clone(),
             base: base(&job.outgoing, &job.upstream),
@@ -136,6 +139,7 @@ impl Refresh {
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = there;
         *request.headers_mut() = self.headers.clone();
+        self.case.clone().apply(&mut request);
         let upstream_reply =
             exchange::read(request, &self.upstream, &self.store_policy, &self.waiting).await?;
         match self.store_policy.disposition(&upstream_reply) {

@@ -19,6 +19,7 @@ use super::driver::Job;
 use crate::auth::tenant::Identity;
 use crate::config::policy::reserved::TRUSTED_CREDENTIAL;
 use crate::config::{CallerKind, RouteMatch, STORED_BODY_MAX};
+use crate::net::header_case::HeaderCase;
 use crate::net::listener::Client;
 use crate::problem::{Code, Problem};
 use crate::service::encryption::{put_field, take_field};
@@ -49,8 +50,10 @@ fn encode(head: &Parts, body: &[u8], client: &Client, caller: &Identity, service
     client.names.iter().filter(|it| !it.is_empty()).for_each(|name| put(name.as_bytes()));
     put(&[]);
     put(body);
-    for (name, value) in &head.headers {
-        put(name.as_ref());
+    // Every release reads a name in any case.
+    let names = HeaderCase::of(head).names(&head.headers);
+    for (name, (_, value)) in names.iter().zip(&head.headers) {
+        put(name.as_bytes());
         put(value.as_bytes());
     }
     bytes
@@ -67,10 +70,14 @@ impl Original {
         let names = std::iter::from_fn(text).take_while(|it| !it.is_empty()).collect();
         let client = Client { address, secure: secure != 0, names };
         let (mut head, body) = (request.into_parts().0, take_field(&mut rest)?.into());
+        let mut header_names = Vec::new();
         while !rest.is_empty() {
-            let name = HeaderName::try_from(take_field(&mut rest)?).ok()?;
-            head.headers.append(name, HeaderValue::try_from(take_field(&mut rest)?).ok()?);
+            let name = String::from_utf8(take_field(&mut rest)?).ok()?;
+            let value = HeaderValue::try_from(take_field(&mut rest)?).ok()?;
+            head.headers.append(HeaderName::try_from(&name).ok()?, value);
+            header_names.push(name);
         }
+        head.extensions.insert(HeaderCase::from_names(header_names));
         head.extensions.insert(client.clone());
         Some(Self { head, body, client, identity, service })
     }
@@ -130,7 +137,8 @@ mod tests {
     #[test]
     fn request_keeps_its_connection_and_every_header_line() {
         let request = Request::patch("/a%2Fb?c=d").header("x", "1").header("x", &b"\xff"[..]);
-        let (head, ()) = request.header("empty", "").body(()).unwrap().into_parts();
+        let request = request.header("empty", "").extension(HeaderCase::from_names(["X", "Empty"]));
+        let (head, ()) = request.body(()).unwrap().into_parts();
         let names = ["a.example".to_owned(), "spiffe://b".to_owned()].into();
         let client = Client { address: "[::1]:9".parse().unwrap(), secure: true, names };
         let caller = Identity { tenant: "acme".into(), credential: "jwt:é".into() };
@@ -138,6 +146,7 @@ mod tests {
         let read = Original::decode(&bytes).unwrap();
         assert_eq!((&read.client, &read.identity, &read.head.uri), (&client, &caller, &head.uri));
         assert_eq!(read.head.headers, head.headers);
+        assert_eq!(HeaderCase::of(&read.head).names(&head.headers), ["X", "x", "Empty"]);
         assert_eq!(encode(&read.head, &read.body, &client, &caller, &read.service), bytes);
         assert!(Original::decode(&bytes[..bytes.len() - 1]).is_none());
     }

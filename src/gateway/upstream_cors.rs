@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use super::Gateway;
 use super::cors::MARKERS;
 use super::headers::{STATUS, append, elements};
+use crate::net::header_case::HeaderCase;
 use crate::net::listener::Client;
 use crate::problem::PROBLEM;
 use crate::service::policy::retry::Handled;
@@ -59,7 +60,8 @@ impl Gateway {
                 preflight = preflight.header(name, value);
             }
         }
-        preflight.body(Body::empty()).ok().map(Box::new)
+        let case = request.extensions().get::<HeaderCase>().cloned().unwrap_or_default();
+        preflight.extension(case).body(Body::empty()).ok().map(Box::new)
     }
 
     /// Completes the CORS headers of the response to the request that `preflight` describes.

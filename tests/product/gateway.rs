@@ -6,6 +6,7 @@ pub(crate) mod expect;
 pub(crate) mod latency;
 pub(crate) mod limits;
 mod mismatches;
+pub(crate) mod real_servers;
 pub(crate) mod response_timing;
 pub(crate) mod responses;
 pub(crate) mod routes;

@@ -22,6 +22,7 @@ use super::credentials::Credentials;
 use super::{Identity, may_hold_credential, unauthenticated};
 use crate::auth::endpoint::EndpointClient;
 use crate::config::{ForwardAuth, ForwardTarget};
+use crate::net::header_case::HeaderCase;
 use crate::net::listener::Client;
 use crate::problem::Problem;
 use crate::telemetry::log_limit::LogLimit;
@@ -45,6 +46,7 @@ pub(crate) trait AuthUpstream: Send + Sync {
         &'a self,
         target: &'a Uri,
         headers: HeaderMap,
+        case: HeaderCase,
         body_max: usize,
     ) -> BoxFuture<'a, Result<Response<Bytes>, String>>;
 }
@@ -211,12 +213,13 @@ impl Forwarder {
         // Web application firewalls often reject requests without one.
         headers.entry(USER_AGENT).or_insert(HeaderValue::from_static("oncegate"));
 
+        let case = HeaderCase::of(head);
         let _permit = self.calls.acquire().await;
         match &self.transport {
-            Transport::Direct(client) => client.get(headers, self.settings.timeout).await,
+            Transport::Direct(client) => client.get(headers, case, self.settings.timeout).await,
             Transport::Upstream(path, upstream) => {
                 let upstream = upstream.get().ok_or("this process has no upstream")?;
-                upstream.get(path, headers, BODY_BYTES_MAX).await
+                upstream.get(path, headers, case, BODY_BYTES_MAX).await
             }
         }
     }

@@ -39,8 +39,9 @@ impl Session<'_> {
         ] {
             let name = scenario.name();
             if !headers.is_empty() {
-                let Admission { line, refusal, .. } =
-                    self.admission(&Variant(headers.clone())).await?;
+                let Admission { line, refusal, .. } = self
+                    .admission(&Variant { headers: headers.clone(), ..Variant::default() })
+                    .await?;
                 let is_hindered = line.failed;
                 self.report.add(&format!("{name}, new key"), line);
                 if !is_hindered {

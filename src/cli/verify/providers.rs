@@ -89,7 +89,8 @@ impl Providers {
             let option = format!("--provider {port}");
             let tls = (url.scheme() == Some(&Scheme::HTTPS)).then(|| ClientTls::new(None, None));
             let tls = tls.transpose().map_err(|error| failed(format!("{option}: {error}")))?;
-            let provider = Server { option, url: url.clone(), tls, timeout };
+            let provider =
+                Server { option, url: url.clone(), tls, timeout, case: Default::default() };
             provider.wait_until_reachable().await?;
 
             let (_, exchanges) = listen(*port).await.map_err(|error| {

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{failed, stream};
 use crate::cli::CliError;
 use crate::net::client::Client;
+use crate::net::header_case::HeaderCase;
 use crate::net::tls::ClientTls;
 
 /// How long a server may take to listen, because a CI job has usually just started it.
@@ -22,6 +23,8 @@ pub(super) struct Server {
     pub(super) url: Uri,
     pub(super) tls: Option<ClientTls>,
     pub(super) timeout: Duration,
+    /// How the user has spelled header names, which the relays before the server do not keep.
+    pub(super) case: HeaderCase,
 }
 
 impl Server {
@@ -51,8 +54,9 @@ impl Server {
     /// Returns `None` if the server cuts the connection.
     pub(super) async fn send(
         &self,
-        request: Request<Bytes>,
+        mut request: Request<Bytes>,
     ) -> Result<Option<Response<Bytes>>, CliError> {
+        self.case.clone().apply(&mut request);
         let mut client = self.connect().await?;
         let outlet = request.extensions().get().cloned();
         let response = async { stream::read(client.begin(request).await.ok()?, outlet).await };

@@ -117,6 +117,7 @@ impl Bench {
                     http::header::HOST,
                     HeaderValue::from_static("shop"),
                 )]),
+                case: Default::default(),
                 key: ForwardedKey::Raw(HeaderValue::from_static(key)),
                 body: Bytes::from_static(body.as_bytes()),
             },

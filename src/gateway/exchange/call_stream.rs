@@ -163,6 +163,7 @@ impl CallStream<'_> {
         let last_event_id = self.last_event_id.clone().filter(|_| may_resume)?;
         sleep(self.pause).await;
         let mut request = Request::get(call.target.clone()).body(Body::empty()).ok()?;
+        call.case.clone().apply(&mut request);
         let headers = request.headers_mut();
         headers.clone_from(&call.headers);
         for name in [CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT] {

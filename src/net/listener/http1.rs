@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::http1_io::{Http1Io, Progress};
 use super::response_timeout::DeliveryTracker;
 use super::{Client, HEAD_BYTES_MAX, Routes, Rules, Tunnel, respond, stopped};
+use crate::net::header_case::HeaderCase;
 use crate::net::shutdown::Stop;
 
 /// Serves one connection. On shutdown, closes it after the in-flight request.
@@ -33,6 +34,9 @@ pub(super) async fn serve(
     let wire = TokioIo::new(Http1Io::new(stream, progress.clone(), router.clone(), client.clone()));
     let connection = wire.inner().connection();
     let service = service_fn(|mut request: Request<Incoming>| {
+        if rules.proxy {
+            HeaderCase::capture(&mut request);
+        }
         request.extensions_mut().insert(connection.clone());
         let (ambiguous, open) = progress.begin();
         let response = respond(&router, &client, request, ambiguous, &rules);
@@ -58,10 +62,10 @@ pub(super) async fn serve(
         (&mut served).await
     };
     let result = tokio::select! {
+        // The socket's own write timeout can end in the same instant, and would log nothing.
+        biased;
+        () = delivery.stalled(rules.timeouts.send) => return,
         result = result => result,
-        () = delivery.stalled(rules.timeouts.send) => {
-            return tracing::debug!("client stopped reading the response");
-        }
     };
     if let Err(error) = result {
         return tracing::debug!(%error, "connection ended");
@@ -78,6 +82,7 @@ fn server(rules: &Rules) -> http1::Builder {
     let mut server = http1::Builder::new();
     server
         .timer(TokioTimer::new())
+        .preserve_header_case(rules.proxy)
         .header_read_timeout(rules.timeouts.idle)
         .max_buf_size(HEAD_BYTES_MAX)
         .max_header_size(HEAD_BYTES_MAX)
