@@ -115,7 +115,7 @@ pub(super) fn run(args: DevArgs) -> Result<(), CliError> {
     let ports = Ports::bind(&args)?;
     let _traces = args.log.install(LogFormat::Text, Level::ERROR)?;
     if args.log.allows_text_warnings() {
-        ledger::print_with(report::announce);
+        ledger::mute_log();
     }
     http_runtime(options().resources.http_threads(ports.nodes.len()))?
         .block_on(serve(args, first, ports, &policy))

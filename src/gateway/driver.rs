@@ -260,7 +260,7 @@ impl Driver {
             self.frozen = Some(Box::pin(self.job.upstream.frozen(&connection)));
             self.attach_journal();
         }
-        self.job.watch.on_send();
+        self.job.watch.on_send(&self.job.claim);
         let job = &self.job;
         self.exchange = Exchange::Step(Box::pin(exchange::send(
             &job.outgoing,

@@ -280,7 +280,7 @@ impl<'a> Observer<'a> {
             }
             return Ok((verdict, None));
         };
-        self.advisor.granted();
+        self.advisor.granted(&prepared.claim);
         let memory = self.gateway.shared.resources.memory.clone();
         let policy =
             self.gateway.store_policy(&self.route, caller, prepared.input.shape().await, memory);

@@ -14,6 +14,7 @@ use crate::api::record_view::time;
 use crate::api::{Api, extract};
 use crate::config::{Mode, Policy, Role};
 use crate::problem::Problem;
+use crate::service::advice::counts::Counts;
 use crate::service::advice::ledger::{Advice, Ledger, RouteReport};
 use crate::service::advice::{Entry, Finding, Site};
 use crate::service::stats::{PROCESS, process_id};
@@ -33,6 +34,9 @@ pub(crate) struct AdviceList {
     /// and among them those that move money. Releases before 0.10.0 omit it.
     #[serde(default)]
     pub(crate) routes: Option<Vec<RouteView>>,
+    /// The operations with `money` that had no request. Their `match` may be wrong.
+    #[serde(default)]
+    pub(crate) idle_money_routes: Vec<RouteView>,
     /// How many running processes are of a release that does not count requests by route.
     #[serde(default)]
     pub(crate) uncounted_processes: u64,
@@ -91,7 +95,18 @@ impl AdviceList {
         let advice = ledger.advice(policy);
         let routes = ledger.report(policy, &advice).into_iter().map(RouteView::new).collect();
         let advice = advice.into_iter().map(AdviceView::new).collect();
-        Self { advice, routes: Some(routes), uncounted_processes: 0 }
+
+        let idle = ledger.idle_money_routes(policy).into_iter().map(|(site, settings, finding)| {
+            RouteView::new(RouteReport {
+                site: &site,
+                settings: Some(settings),
+                counts: Counts::default(),
+                findings: vec![finding],
+                needs_attention: true,
+            })
+        });
+        let idle_money_routes = idle.collect();
+        Self { advice, routes: Some(routes), idle_money_routes, uncounted_processes: 0 }
     }
 }
 
@@ -164,6 +179,7 @@ pub(in crate::api) async fn advice(
     if let Some(operation) = &query.operation {
         let wanted = Site::of_operation(&api.policy.of_record(operation)).to_string();
         list.advice.retain(|advice| advice.route == wanted);
+        list.idle_money_routes.retain(|route| route.route == wanted);
         list.routes.iter_mut().for_each(|routes| routes.retain(|route| route.route == wanted));
     }
     Ok(rendered(&list))

@@ -194,7 +194,7 @@ async fn decide(
             host::yield_to(rival.filter(|_| attempt_no == 1), call).await?;
             let advisor = advisor();
             advisor.received(sent);
-            advisor.granted();
+            advisor.granted(pending.claim());
             api.lease_stats.granted(grant.token, &operation.name, lease);
             let headers = forwarding.headers(sent, grant.fence, generation, attempt_no);
             let journal = match journal {

@@ -101,6 +101,10 @@ impl PendingClaim {
         Box::new(Self { backend: backend.clone(), claim, may_hold_grant: false })
     }
 
+    pub(super) const fn claim(&self) -> &Claim {
+        &self.claim
+    }
+
     pub(super) fn name(&self) -> &RecordName {
         &self.claim.name
     }

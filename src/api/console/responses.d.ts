@@ -30,6 +30,7 @@ type AdviceEntry = {
 
 type AdviceList = {
   advice: Array<AdviceView>;
+  idle_money_routes?: Array<RouteView>;
   routes?: Array<RouteView> | null;
   uncounted_processes?: number;
 };
@@ -226,6 +227,19 @@ type HealingView = {
   under_replicated: Array<number>;
 };
 
+type HeldKeyView = {
+  key?: string | null;
+  operation: string;
+  references: Record<string, string>;
+  tenant: string;
+};
+
+type HeldKeysView = {
+  complete: boolean;
+  count: number;
+  keys?: Array<HeldKeyView>;
+};
+
 type HolderView = {
   amount: number;
   operation?: string | null;
@@ -411,6 +425,7 @@ type QuarantineView = {
   ended_at?: string | null;
   ended_by?: string | null;
   ended_for?: Array<EndedScopeView>;
+  held_money_keys?: HeldKeysView | null;
   known_until?: string | null;
   operations?: Array<OutlookView>;
   reason?: string | null;
@@ -540,7 +555,10 @@ type RoundTripView = {
 
 type RouteFinding = {
   code: string;
+  cost?: string;
+  manual?: string;
   meaning: string;
+  remedy?: string;
   seen: string;
 };
 

@@ -1,6 +1,7 @@
 //! `oncegate policy advice`: the report by route, its questions, and raised timeouts as a diff.
 
 mod merge;
+mod overlaps;
 mod patch;
 mod screen;
 pub(in crate::cli) mod text;
@@ -22,15 +23,9 @@ use crate::config::Policy;
 use crate::service::policy::{difference, place};
 use crate::telemetry::text::printable;
 
-/// Traffic cannot show these, and their absence from the list must not reassure anyone.
-const UNSEEN: &str = "Traffic does not show whether an unlisted header or cookie selects a user or \
-    an account,\nor whether a proxy's error frees a key. `oncegate verify` tests those, with \
-    --variant and --run.\nOnly you can say which routes move money or issue credentials, and \
-    whether a client takes a new key\nfor its retry. `oncegate records list` has the keys that \
-    wait for an operator.";
-
-const LABELS: &str = "A route's label is only for display, and {id} stands for any segment that \
-    looked like an identifier.\nWrite each match from your API's own routes.";
+/// What the report cannot show. Its absence must not reassure anyone.
+const UNSEEN: &str = "Anyone can send a request, so answer from your API's code. Traffic cannot show \
+    which\nheader selects an account, or what a proxy does; `oncegate verify` tests both.";
 
 const ASK_FOR_DIFF: &str = "To get these timeouts as a diff against your policy, add the name of \
     its file to this command.";
@@ -66,15 +61,12 @@ pub(super) fn list(args: &AdviceArgs) -> Result<(), CliError> {
     }
 
     let say = |text: &str| if args.diff { eprintln!("{text}") } else { println!("{text}") };
-    say(&[text::table(&list), text::findings(&list, |_| true), text::advice(&list)].concat());
+    say(&text::report(&list));
     if withheld > 0 {
         say(&format!(
             "Lines or commands that this node has sent are not safe to copy, and were left out \
              ({withheld}).\nUpgrade the node, or see docs/guides/advice.md#cures."
         ));
-    }
-    if !list.advice.is_empty() {
-        say(LABELS);
     }
     say(UNSEEN);
 

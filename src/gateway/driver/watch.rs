@@ -34,9 +34,9 @@ impl Watch {
         Self { advisor, sent_at: None, unfinished: None }
     }
 
-    pub(super) fn on_send(&mut self) {
+    pub(super) fn on_send(&mut self, claim: &Claim) {
         self.sent_at = Some(Instant::now());
-        self.advisor.granted();
+        self.advisor.granted(claim);
     }
 
     /// Counts the attempt that this event ends, if it may have run.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use http::{HeaderMap, Method, StatusCode, Uri, request, response};
+use protocol::internal::Claim;
 use protocol::internal::RequestDigest;
 
 use super::{Site, Subject, Symptom, callers, headers, ledger, secrets};
@@ -127,10 +128,11 @@ impl Advisor {
     }
 
     /// The request is about to run.
-    pub(crate) fn granted(&self) {
+    pub(crate) fn granted(&self, claim: &Claim) {
         if self.settings.lacks_references {
             self.note(Symptom::NoReferences, 0);
         }
+        self.count_references(claim);
     }
 
     /// The API has kept the client waiting for this long.

@@ -66,7 +66,7 @@ pub(super) fn may_admit_guests(subject: Subject<'_>) -> bool {
 
 fn guest_table(subject: Subject<'_>) -> String {
     subject.operation(&format!(
-        "tenant = {}    # if it issues tokens, add max_snapshot = \"0B\", or use protect = false",
+        "tenant = {}    # if it issues tokens, add max_snapshot = \"0B\"",
         quoted(tenant(subject))
     ))
 }

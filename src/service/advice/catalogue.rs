@@ -93,7 +93,8 @@ fn large_request(limit: u64, bytes: u64) -> Entry {
             "Do your own clients send such bodies, and do the gateways have the memory to hold \
              them? If so, restart each one with --set gateway.max_request_body={size}."
         ),
-        condition: "That setting belongs to the process file, and not to the policy.".into(),
+        condition: "That setting belongs to the node's configuration file, and not to the policy."
+            .into(),
         ..Entry::default()
     }
 }
@@ -154,13 +155,13 @@ fn json_rpc_id(subject: Subject<'_>) -> Option<Entry> {
     // A route has one profile, and another one may supply its key header, scope and retention.
     let present = settings.profile_name();
     let remedy = if present == Profile::Default.name() {
-        "Does the route serve only JSON-RPC, with a new key for each new call? If so, set \
+        "Does the route get only single JSON-RPC calls with an ID, each with a new key? If so, set \
          profile = \"json-rpc\" in its [[operation]], which ignores the ID."
             .to_owned()
     } else {
         format!(
-            "Can its clients repeat the ID? They must, because the profile that ignores it would \
-             replace {}, and retries could then run again.",
+            "Are these your own clients? If so, let them repeat the ID in each retry. The profile \
+             that ignores IDs would replace {}, and retries could then run again.",
             quoted(present)
         )
     };
@@ -180,9 +181,11 @@ fn keyed_batch(subject: Subject<'_>) -> Option<Entry> {
         symptom: "A key came with a batch, or with another body that is no JSON-RPC call.".into(),
         cost: "It gets 400, and never reaches the API.".into(),
         remedy: "Do your own clients send batches? If so, let them send each call by itself, \
-            with its own key. To protect a batch as a whole, remove the route's \"profile\"."
+            with its own key."
             .into(),
-        condition: "Without the profile, a retry must repeat the IDs of its calls.".into(),
+        condition: "To protect a batch as a whole, remove the route's \"profile\". A retry must \
+            then repeat the IDs of its calls."
+            .into(),
         ..Entry::default()
     })
 }
@@ -193,10 +196,11 @@ pub(crate) fn ignored_key(method: &str) -> Entry {
             "The key of a {method} request is ignored, because only POST and PATCH are protected."
         ),
         cost: "Each retry runs again.".into(),
-        remedy: "Would a second run do harm? If so, send it as a POST if the API accepts that, or \
-            claim the key in the handler (docs/guides/workers.md)."
+        remedy: "Would a second run do harm? If so, send the request as a POST.".into(),
+        condition: "If the API does not accept that, claim the key in the handler \
+            (docs/guides/workers.md). No change is needed if the request only sets or deletes \
+            state."
             .into(),
-        condition: "No change is needed if the request only sets or deletes state.".into(),
         ..Entry::default()
     }
 }
@@ -208,21 +212,21 @@ fn misspelled_key(subject: Subject<'_>, header: &str) -> Option<Entry> {
     }
 
     let headers = list(settings.headers.iter().map(HeaderName::as_str).chain(["NAME"]));
-    let mut condition =
-        "Otherwise correct the client, or set required = true to refuse such requests.".to_owned();
+    let mut remedy = format!(
+        "Do your own clients send that header, with a new value for each action and the same one \
+         in each retry? If so, set headers = {headers} in the route's [[operation]], with the \
+         header's name for NAME."
+    );
     if settings.relies_on_forwarded_key() {
-        condition += " With a second header, your API must read its key from Idempotency-Key, or \
+        remedy += " With a second header, your API must read its key from Idempotency-Key, or \
             a request that is sent again runs twice.";
     }
     Some(Entry {
         symptom: format!("A request had the header {header}, from which the policy reads no key."),
         cost: "It ran unprotected, so each retry runs again.".into(),
-        remedy: format!(
-            "Do your own clients send that header, with a new value for each operation and the \
-             same one in each retry? If so, set headers = {headers} in the route's [[operation]], \
-             with the header's name for NAME."
-        ),
-        condition,
+        remedy,
+        condition: "Otherwise correct the client, or set required = true to refuse such requests."
+            .into(),
         ..Entry::default()
     })
 }
@@ -255,10 +259,11 @@ fn no_references(subject: Subject<'_>) -> Option<Entry> {
             blocked. A search by order finds nothing."
             .into(),
         remedy: "Does a field of the request identify the order? If so, set references = \
-            [\"/FIELD\"] in the route's [[operation]], or use \"form:FIELD\" or \"query:FIELD\". \
-            If not, set references = []."
+            [\"/FIELD\"] in the route's [[operation]]. Every admin can read that field."
             .into(),
-        condition: "Every admin can read such a field, so name no card number or secret.".into(),
+        condition: "Name no card number or secret. For a form or a query, write \"form:FIELD\" or \
+            \"query:FIELD\". If there is no such field, set references = []."
+            .into(),
         ..Entry::default()
     })
 }

@@ -8,7 +8,7 @@ pub(super) const NO_SAFE_LINE: &str = " Under this policy, no line is certain to
 
 /// Applies to every line that admits callers.
 pub(super) const FOR_LOGINS: &str = " If the route issues credentials, as a login does, set \
-    max_snapshot = \"0B\" too, or only protect = false if a second run does no harm.";
+    max_snapshot = \"0B\" too.";
 
 /// What must hold before guests, or callers with another credential, are admitted.
 pub(super) fn for_new_callers(policy: &Policy) -> String {

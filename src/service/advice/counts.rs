@@ -49,6 +49,12 @@ pub(crate) struct Counts {
     /// The 503s that freed their key, although the handler may have gone on.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) late_releases: u64,
+    /// The attempts in which the operation's `references` were looked up.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) with_references: u64,
+    /// The `references` that at least one of those attempts had.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) found_references: BTreeSet<String>,
     /// oncegate's own errors, by code.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) refusals: BTreeMap<Cow<'static, str>, u64>,
@@ -153,6 +159,8 @@ impl Counts {
         add(&mut self.lost_on_reuse, other.lost_on_reuse);
         add(&mut self.repeated, other.repeated);
         add(&mut self.late_releases, other.late_releases);
+        add(&mut self.with_references, other.with_references);
+        self.found_references.extend(other.found_references.iter().cloned());
         self.last_seen = self.last_seen.max(other.last_seen);
         self.unreachable_at = self.unreachable_at.max(other.unreachable_at);
         self.unavailable_at = self.unavailable_at.max(other.unavailable_at);

@@ -22,22 +22,21 @@ pub(super) fn unlisted(subject: Subject<'_>, sent: &[String]) -> Option<Entry> {
 
 fn guest(subject: Subject<'_>) -> Entry {
     let mut remedy = format!(
-        "Does this route serve guests whose keys are random, and does \"from\" list every header \
-         and cookie that identifies a caller? If so, set tenant = {} in an [[operation]] for this \
-         route alone.",
+        "Is this route for anonymous clients, and does \"from\" list every header and cookie by \
+         which other clients sign in? If so, set tenant = {} in an [[operation]] for this route \
+         alone. If it is a login, read the section on logins first.",
         quoted(callers::tenant(subject))
     );
     if !callers::may_admit_guests(subject) {
-        remedy += " Under this policy, that is not safe by itself: a guest's retry could run \
-            again, or the API relies on the gateway to verify its callers. Read \
-            docs/guides/first-policy.md#what-do-your-callers-send first.";
+        remedy += " Under this policy, that is not safe by itself: such a client's retry could \
+            run again, or the API relies on the gateway to verify its callers.";
     }
     Entry {
         symptom: format!("{NONE_LISTED}."),
         remedy,
         condition:
-            "Callers with a credential that \"from\" lacks would count as guests, and could \
-            get each other's responses."
+            "Their keys must be random. Callers with a credential that \"from\" lacks would count \
+            as anonymous, and could get each other's responses."
                 .into(),
         ..Entry::default()
     }
@@ -46,10 +45,7 @@ fn guest(subject: Subject<'_>) -> Entry {
 fn stranger(subject: Subject<'_>, sent: &[&String]) -> Entry {
     let consequence = match subject.policy.auth_options.rotation() {
         Some(Rotation::Stable | Rotation::Mixed) => "a retry in which it changes runs again",
-        Some(Rotation::Rotating) => {
-            "a retry in which it changes gets 422. So does a client with a token that is also \
-             given a listed cookie between its attempts; only forward auth serves both"
-        }
+        Some(Rotation::Rotating) => "a retry in which it changes or first appears gets 422",
         None => "the auth endpoint must not trust it",
     };
     let names = sent.iter().filter(|name| **name != callers::ALL_COOKIES || sent.len() == 1);
@@ -59,8 +55,7 @@ fn stranger(subject: Subject<'_>, sent: &[&String]) -> Entry {
         symptom: format!("{NONE_LISTED}, but had {}.", list(names)),
         remedy: format!(
             "Do your own clients sign in with one of these, and send the same value in each retry? \
-             If so, set from = {from}, with its name for NAME, or use \"cookie:NAME\". A guest \
-             needs only a \"tenant\"."
+             If so, set from = {from}, with its name for NAME, or with \"cookie:NAME\" for a cookie."
         ),
         condition: format!(
             "List what identifies the caller in your API's code, because anyone can send such a \
@@ -78,14 +73,12 @@ pub(super) fn changed(subject: Subject<'_>) -> Option<Entry> {
             anew, or has refreshed its token."
             .into(),
         cost: "That retry gets 422 key-reused instead of its result.".into(),
-        remedy: "Does \"from\" list a changing value that identifies nobody? If so, remove it. \
-            Otherwise name callers by something that lasts: [auth.jwt] for tokens, [auth.forward] \
-            if a route of your API can say who is calling, or [auth.trusted_header] behind a proxy \
-            that checks signatures."
+        remedy: "Do your own clients refresh their token between retries? If so, identify them by \
+            something that lasts, with [auth.jwt] or [auth.forward]."
             .into(),
-        condition: "Those are safe if the name tells all callers apart. Under credentials = \
-            \"stable\", such a retry would run again. No change is needed if another caller used \
-            the key."
+        condition: "If \"from\" lists a changing value that identifies nobody, remove that \
+            instead. Under credentials = \"stable\", such a retry would run again. No change is \
+            needed if another caller used the key."
             .into(),
         ..Entry::default()
     })
@@ -97,16 +90,17 @@ pub(super) fn lost_cookie(subject: Subject<'_>, status: u16, seen: Evidence<'_>)
     seen.counts.statuses.get(&status).filter(|counts| counts.replayed > 0)?;
     let (remedy, condition) = if subject.settings.money {
         (
-            format!("Do clients need that cookie? If so, let {BY_CLIENT} sign in again."),
-            "It must not send the payment under a new key, which would pay twice.",
+            format!(
+                "Do clients need that cookie? If so, let {BY_CLIENT} sign in again, but never \
+                 repeat the payment with a new key."
+            ),
+            "A new key would pay twice.",
         )
     } else {
         (
             format!(
                 "Is a second run harmless, as with a login or a new basket? If so, let {BY_CLIENT} \
-                 send its request again with a new key, or give the operation protect = false in \
-                 place of its other settings. That needs `policy apply --abandon-old-names`, or a \
-                 new --data-dir for `dev`."
+                 send its request again with a new key."
             ),
             "After a sign-up or an order, let the client sign in instead.",
         )
@@ -128,15 +122,15 @@ pub(super) fn stored(subject: Subject<'_>) -> Option<Entry> {
     // The symptom may be older than the policy.
     let has_guests = subject.settings.callers.anonymous_tenant().is_some();
     (has_guests && !subject.keeps_no_body()).then(|| Entry {
-        symptom: "This route admits guests, and has stored a response with Cache-Control: \
+        symptom:
+            "This route admits anonymous clients, and has stored a response with Cache-Control: \
             no-store, or with a member such as \"access_token\"."
-            .into(),
+                .into(),
         cost: "If that holds a credential, whoever repeats the request and its key gets it, even \
             after the password has changed."
             .into(),
         remedy: "Do its responses hold a secret? If so, set max_snapshot = \"0B\" in its \
-            [[operation]], and a retry gets 409 response-not-replayable. If a second run does no \
-            harm, as with a login, you can replace \"tenant\" with protect = false instead."
+            [[operation]], and a retry gets 409 response-not-replayable."
             .into(),
         condition: "Location and the headers in \"store_headers\" are stored even without a body. \
             Responses that are already stored stay until they expire, so revoke their tokens."

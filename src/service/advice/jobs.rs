@@ -66,7 +66,7 @@ pub(super) fn key_collision(subject: Subject<'_>) -> Option<Entry> {
             never runs."
             .into(),
         remedy: "Are the two operations different work? If so, set scope = \"route\" in this \
-            one's [[operation]], or let producers put the job's name in the key."
+            one's [[operation]]."
             .into(),
         condition: "If they are two names of one job, it would then run twice, so use \
             \"former_names\" instead. A key that is already in use stays taken until it expires, \

@@ -1,9 +1,10 @@
 //! Counts this process's symptoms by route, and sums all that the processes of a cluster have seen.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cluster::stats::Values;
 use cluster::{Clock, SystemClock};
@@ -35,7 +36,7 @@ const REPORTED: &str = "advice:";
 static LEDGER: Mutex<Ledger> =
     Mutex::new(Ledger { symptoms: BTreeMap::new(), routes: BTreeMap::new() });
 
-static PRINTER: OnceLock<fn(&Advice)> = OnceLock::new();
+static IS_MUTED: AtomicBool = AtomicBool::new(false);
 
 /// How often a symptom was seen on one route.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -233,6 +234,25 @@ impl Ledger {
         report
     }
 
+    /// The operations with `money` that no request has matched, each with its finding.
+    pub(crate) fn idle_money_routes<'a>(
+        &self,
+        policy: &'a Policy,
+    ) -> Vec<(Site, &'a OperationSettings, Finding)> {
+        let operations = self.routes.keys().filter_map(|site| site.settings(policy));
+        let used = BTreeSet::from_iter(operations.map(|settings| &settings.name));
+
+        let idle = policy.listed().filter(|it| it.money && !used.contains(&it.name));
+        let reports = idle.filter_map(|settings| {
+            let route = settings.route.as_ref()?;
+            let service = settings.service.as_deref();
+            let site = Site::new(settings, service, route.method(), route.path());
+            let finding = findings::idle_money_route(&site, self.routes.keys());
+            Some((site, settings, finding))
+        });
+        reports.collect()
+    }
+
     fn advice_for(
         &self,
         key: &(Site, Symptom),
@@ -274,14 +294,14 @@ pub(super) fn announce(policy: &Policy, key: &(Site, Symptom)) {
     }
 }
 
-/// Gives advice to `print` instead of the log, whose events cannot have several lines.
-pub(crate) fn print_with(print: fn(&Advice)) {
-    PRINTER.get_or_init(|| print);
+/// Keeps advice out of the log, for a process that prints the report instead.
+pub(crate) fn mute_log() {
+    IS_MUTED.store(true, Ordering::Relaxed);
 }
 
 fn log(advice: &Advice, policy: &Policy) {
-    if let Some(print) = PRINTER.get() {
-        return print(advice);
+    if IS_MUTED.load(Ordering::Relaxed) {
+        return;
     }
     let listed = advice.site.settings(policy).filter(|settings| settings.route.is_some());
     tracing::warn!(

@@ -100,7 +100,7 @@ impl Symptom {
             Self::BufferedStream | Self::LongStream => "docs/concepts/replay.md#streams",
             Self::SlowResponse => "docs/guides/upstreams.md#timeouts",
             Self::KeylessPayment => "docs/concepts/keys.md#require-a-key",
-            Self::NoReferences => "docs/guides/records.md#references",
+            Self::NoReferences => "docs/guides/advice.md#money-routes",
             Self::KeyCollision => "docs/guides/workers.md#one-key-for-several-jobs",
             _ => "docs/guides/advice.md#cures",
         }

@@ -156,17 +156,17 @@ fn longer(
     max_execution: Millis,
 ) -> Entry {
     let wanted = spelled(&higher(settings, answer_within, max_execution));
-    let remedy = if wanted.is_empty() {
+    let mut remedy = if wanted.is_empty() {
         "No timeout can be longer, so let the API answer 202, and do the work in a queue.".into()
     } else {
         format!("{question} If so, set {} in its [[operation]].", wanted.join(" and "))
     };
 
     let raise = Raise::new(settings, answer_within, max_execution);
-    let mut condition = "A request that hangs then holds its key for longer.".to_owned();
     if raise.as_ref().is_some_and(|raise| spelled(&raise.timeouts) != wanted) {
-        condition += " The lines to copy go only as far as is safe without your answer.";
+        remedy += " The lines to copy go only as far as is safe without your answer.";
     }
+    let condition = "A request that hangs then holds its key for longer.".to_owned();
     Entry { remedy, lines: raise.map(|raise| raise.to_string()), condition, ..Entry::default() }
 }
 

@@ -48,7 +48,7 @@ impl Drop for Dev {
 }
 
 #[test]
-fn dev_prints_the_report_and_each_explanation_once() {
+fn dev_prints_the_block_of_each_route_once() {
     run(async {
         let (upstream, folder) = (Upstream::start().await, tempfile::tempdir().unwrap());
         let dev = Dev::start(folder.path(), &upstream, &[]);
@@ -58,11 +58,10 @@ fn dev_prints_the_report_and_each_explanation_once() {
             let headers = [("x-idempotency-key", "k")];
             send(dev.gateway, http::Method::POST, path, &headers, "").await.unwrap();
             let row = format!("! POST {path}");
-            until("the table has the route", async || printed().contains(&row)).await;
+            until("the route has its block", async || printed().contains(&row)).await;
         }
-        for explanation in ["Each retry of such a request", "It ran unprotected, so"] {
-            let words = Vec::from_iter(printed().split_whitespace().map(str::to_owned)).join(" ");
-            assert_eq!(words.matches(explanation).count(), 1, "{}", printed());
+        for (text, times) in [("POST /first", 1), ("misspelled-key", 2), ("unprotected:", 0)] {
+            assert_eq!(printed().matches(text).count(), times, "{text}: {}", printed());
         }
     });
 }

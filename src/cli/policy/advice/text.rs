@@ -1,31 +1,76 @@
-//! Writes the report by route and its advice for a terminal.
+//! Writes the advice for a terminal, as one block for each route.
+//!
+//! A block has the route's counts and then its findings. Each finding says what happened, asks one
+//! question, names the setting that follows from the answer, and links to the manual. The manual
+//! and `--json` have the rest.
 
 use std::collections::BTreeMap;
 
+use super::overlaps::is_explained;
 use crate::api::responses::{AdviceList, AdviceView, RouteView};
 use crate::cli::output::wrap;
 use crate::service::advice::{Entry, Finding};
 use crate::telemetry::text::printable;
 
-const COLUMNS: [&str; 8] = [
-    "  ROUTE",
-    "REQUESTS",
-    "WITH KEY",
-    "EXECUTIONS",
-    "REPLAYS",
-    "REFUSALS",
-    "STORED ERRORS",
-    "LEFT OUT OF REPLAYS",
-];
+/// How many routes have their findings in full. A scanner's paths would otherwise fill the screen.
+const EXPLAINED_ROUTES_MAX: usize = 20;
 
-/// How many routes a kind of finding names. A scanner's paths would otherwise bury the other kinds.
-const ROUTES_PER_FINDING: usize = 12;
+/// One route, with all that the report has about it.
+pub(in crate::cli) struct Block<'a> {
+    pub(in crate::cli) route: &'a str,
+    /// `None` from a node whose release does not count requests.
+    counts: Option<&'a RouteView>,
+    advice: Vec<&'a AdviceView>,
+}
 
-const STRANGERS: &str =
-    "Anyone can send a request, so ignore the routes and headers that your clients do not use.\n";
+/// The routes in the order of the report, which puts those that need attention first.
+pub(in crate::cli) fn blocks(list: &AdviceList) -> Vec<Block<'_>> {
+    let counted = list.idle_money_routes.iter().chain(list.routes.iter().flatten());
 
-/// What was seen, and in how many requests.
-pub(in crate::cli) fn table(list: &AdviceList) -> String {
+    let mut blocks = Vec::from_iter(counted.map(|view| Block {
+        route: &view.route,
+        counts: Some(view),
+        advice: Vec::new(),
+    }));
+
+    for advice in &list.advice {
+        match blocks.iter_mut().find(|block| block.route == advice.route) {
+            Some(block) => block.advice.push(advice),
+            None => blocks.push(Block { route: &advice.route, counts: None, advice: vec![advice] }),
+        }
+    }
+    // A money route without requests follows the routes on which something has happened.
+    blocks.sort_by_key(|block| (!block.needs_attention(), block.is_idle()));
+    blocks
+}
+
+/// The whole report.
+pub(in crate::cli) fn report(list: &AdviceList) -> String {
+    let blocks = blocks(list);
+    summary(list, &blocks) + &in_full(&blocks)
+}
+
+/// The text of these blocks, each after an empty line.
+pub(in crate::cli) fn in_full(blocks: &[Block<'_>]) -> String {
+    let mut text = String::new();
+    let mut explained = 0;
+    for block in blocks {
+        text += &format!("\n{}", block.heading());
+        let codes = block.codes();
+        if codes.is_empty() {
+            continue;
+        }
+
+        explained += 1;
+        text += &match explained {
+            ..=EXPLAINED_ROUTES_MAX => block.findings(),
+            _ => paragraph(&format!("Findings, which --json explains: {}", codes.join(", "))),
+        };
+    }
+    text
+}
+
+fn summary(list: &AdviceList, blocks: &[Block<'_>]) -> String {
     let Some(routes) = &list.routes else {
         return "This node's release does not count requests by route.\n".to_owned();
     };
@@ -39,117 +84,107 @@ pub(in crate::cli) fn table(list: &AdviceList) -> String {
         let processes = list.uncounted_processes;
         text += &format!("Processes of an earlier release count none ({processes}).\n");
     }
-    if routes.is_empty() {
-        return text;
-    }
 
-    let rows =
-        Vec::from_iter([COLUMNS.map(str::to_owned)].into_iter().chain(routes.iter().map(row)));
-    let widths: [usize; COLUMNS.len()] = std::array::from_fn(|column| {
-        let widths = rows.iter().map(|row| row[column].chars().count());
-        widths.max().unwrap_or(0)
-    });
-    text += "\n";
-    for row in &rows {
-        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  "));
-        text.extend([String::from_iter(cells).trim_end(), "\n"]);
-    }
-
-    let is_unprotectable =
-        |route: &RouteView| route.route.contains("PUT /") || route.route.contains("DELETE /");
-    if routes.iter().any(is_unprotectable) {
-        text += "\nA PUT or DELETE is never protected, so each of its retries runs again.\n";
-    }
-
-    let has_questions =
-        !list.advice.is_empty() || routes.iter().any(|route| !route.findings.is_empty());
-    text + &match routes.iter().filter(|route| route.needs_attention).count() {
+    let has_questions = blocks.iter().any(|block| !block.codes().is_empty());
+    text + &match blocks.iter().filter(|block| block.needs_attention()).count() {
         0 if has_questions => {
-            "\nNo route is marked, but questions from before its last change are open.\n".to_owned()
+            "No route is marked, but questions from before its last change are open.\n".to_owned()
         }
-        0 => "\nNothing in these requests needs attention.\n".to_owned(),
-        1 => format!("\n1 route needs attention (!).\n{STRANGERS}"),
-        count => format!("\n{count} routes need attention (!).\n{STRANGERS}"),
+        0 if routes.is_empty() => String::new(),
+        0 => "Nothing in these requests needs attention.\n".to_owned(),
+        1 => "1 route needs attention (!).\n".to_owned(),
+        count => format!("{count} routes need attention (!).\n"),
     }
 }
 
-fn row(route: &RouteView) -> [String; COLUMNS.len()] {
-    let mark = if route.needs_attention { '!' } else { ' ' };
-    let notes = [route.money.then_some("money"), route.shadow.then_some("shadow")];
-    let notes =
-        Vec::from_iter(route.name.as_deref().into_iter().chain(notes.into_iter().flatten()));
-    let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join(", ")) };
+impl Block<'_> {
+    /// The codes of its findings and its advice.
+    pub(in crate::cli) fn codes(&self) -> Vec<&str> {
+        let findings = self.counts.into_iter().flat_map(|view| &view.findings);
+        let advice = self.advice.iter().map(|advice| advice.code.as_str());
+        findings.map(|finding| finding.code.as_str()).chain(advice).collect()
+    }
 
+    /// Whether the route has had no request.
+    pub(in crate::cli) fn is_idle(&self) -> bool {
+        self.counts.is_some_and(|view| view.requests == 0) && self.advice.is_empty()
+    }
+
+    fn needs_attention(&self) -> bool {
+        self.counts.is_none_or(|view| view.needs_attention)
+    }
+
+    /// The route and its counts.
+    fn heading(&self) -> String {
+        let mark = if self.needs_attention() { '!' } else { ' ' };
+        let mut heading = format!("{mark} {}", self.route);
+        let Some(view) = self.counts else { return format!("{}\n", printable(&heading)) };
+
+        let notes =
+            [view.name.as_deref(), view.money.then_some("money"), view.shadow.then_some("shadow")];
+        let notes = Vec::from_iter(notes.into_iter().flatten());
+        if !notes.is_empty() {
+            heading += &format!(" ({})", notes.join(", "));
+        }
+        format!("{}\n{}", printable(&heading), paragraph(&counts(view)))
+    }
+
+    fn findings(&self) -> String {
+        let mut text = String::new();
+        if let Some(view) = self.counts {
+            let codes = self.codes();
+            let open = view.findings.iter().filter(|it| !is_explained(&it.code, view, &codes));
+            text.extend(open.map(finding));
+        }
+        text.extend(self.advice.iter().copied().map(advice));
+        text
+    }
+}
+
+fn counts(view: &RouteView) -> String {
+    let mut text = plural(view.requests, "request");
     // It rounds down, so that 100% means every request.
-    let share = route.keyed.saturating_mul(100).checked_div(route.requests);
+    if let Some(share) = view.keyed.saturating_mul(100).checked_div(view.requests) {
+        let executions = plural(view.executions, "execution");
+        text += &format!(", {share}% with a key, {executions}, {}", plural(view.replays, "replay"));
+    }
+
     let counted = |counts: &BTreeMap<String, u64>| {
-        listed(counts.iter().map(|(name, count)| format!("{name} ({count})")))
+        Vec::from_iter(counts.iter().map(|(name, count)| format!("{name} ({count})")))
     };
-    let cells = [
-        format!("{mark} {}{notes}", route.route),
-        route.requests.to_string(),
-        share.map_or_else(|| "-".to_owned(), |share| format!("{share}%")),
-        route.executions.to_string(),
-        route.replays.to_string(),
-        counted(&route.refusals),
-        counted(&route.stored_errors),
-        listed(route.omitted_headers.iter().cloned()),
-    ];
-    cells.map(|cell| printable(&cell).into_owned())
-}
-
-/// Each kind of finding with its routes, and with its meaning if it `is_new`.
-pub(in crate::cli) fn findings(list: &AdviceList, mut is_new: impl FnMut(&str) -> bool) -> String {
-    let routes = list.routes.iter().flatten();
-    let all = routes.flat_map(|route| route.findings.iter().map(move |finding| (route, finding)));
-
-    let mut text = String::new();
-    for group in grouped(all, |(_, one), (_, other)| one.meaning == other.meaning) {
-        text += "\n";
-        for (route, Finding { code, seen, .. }) in group.iter().take(ROUTES_PER_FINDING) {
-            text += &format!("{}\n", printable(&format!("{}: {code}: {seen}", route.route)));
-        }
-        if group.len() > ROUTES_PER_FINDING {
-            text += &format!("and {} more, which --json lists\n", group.len() - ROUTES_PER_FINDING);
-        }
-        let meaning = &group[0].1.meaning;
-        if is_new(meaning) {
-            text += &paragraph(meaning);
+    for (label, items) in [
+        ("Refused", counted(&view.refusals)),
+        ("Stored errors", counted(&view.stored_errors)),
+        ("Left out of replays", view.omitted_headers.clone()),
+    ] {
+        if !items.is_empty() {
+            text += &format!(". {label}: {}", items.join(", "));
         }
     }
-    text
+    if view.route.contains("PUT /") || view.route.contains("DELETE /") {
+        text += ". A PUT or DELETE is never protected";
+    }
+    text + "."
 }
 
-/// The entries, with each explanation and each line once for all their routes.
-pub(super) fn advice(list: &AdviceList) -> String {
-    let is_alike = |one: &&AdviceView, other: &&AdviceView| {
-        one.entry.remedy == other.entry.remedy && one.entry.condition == other.entry.condition
-    };
+fn finding(Finding { code, seen, meaning, cost, remedy, manual }: &Finding) -> String {
+    // A node of an earlier release sends only `meaning`.
+    let cost = if remedy.is_empty() { meaning } else { cost };
+    item(&format!("{code}: {seen}. {cost}"), remedy, manual)
+}
 
-    let mut text = String::new();
-    for group in grouped(list.advice.iter(), is_alike) {
-        let first = &group[0].entry;
-        let shares_symptom = group.iter().all(|advice| advice.entry.symptom == first.symptom);
-        let shares_cost = group.iter().all(|advice| advice.entry.cost == first.cost);
-        let parts = |entry: &Entry, is_shared: bool| {
-            let parts = [(&entry.symptom, shares_symptom), (&entry.cost, shares_cost)];
-            let wanted = parts.into_iter().filter(|(_, shares)| *shares == is_shared);
-            Vec::from_iter(wanted.map(|(part, _)| part.clone()))
-        };
+fn advice(AdviceView { code, count, manual, entry, .. }: &AdviceView) -> String {
+    let times = if *count == 1 { "once".to_owned() } else { format!("{count} times") };
+    let happened = format!("{code}, seen {times}: {} {}", entry.symptom, entry.cost);
+    item(&happened, &entry.remedy, manual) + &to_copy(entry)
+}
 
-        text += "\n";
-        for AdviceView { route, code, count, last_seen_at, entry, .. } in &group {
-            let times = if *count == 1 { "once".to_owned() } else { format!("{count} times") };
-            let heading = format!("{route}: {code}, seen {times}, last at {last_seen_at}");
-            text +=
-                &format!("{}\n{}", printable(&heading), paragraph(&parts(entry, false).join(" ")));
-        }
-
-        let mut shared = parts(first, true);
-        shared.extend([first.remedy.clone(), first.condition.clone()]);
-        text += &paragraph(&shared.join(" "));
-        let blocks = group.iter().map(|advice| to_copy(&advice.entry));
-        text.extend(grouped(blocks, String::eq).into_iter().map(|mut same| same.remove(0)));
+/// What happened, the question, the setting and the link, each starting a line.
+fn item(happened: &str, remedy: &str, manual: &str) -> String {
+    let mut text = format!("\n  -{}\n", wrap(happened, 3));
+    let link = (!manual.is_empty()).then(|| format!("See {manual}"));
+    for part in remedy.split_inclusive("? ").map(str::trim_end).chain(link.as_deref()) {
+        text += &format!("   {}\n", wrap(part, 3));
     }
     text
 }
@@ -160,32 +195,15 @@ pub(in crate::cli) fn to_copy(entry: &Entry) -> String {
         String::from_iter(block.lines().map(|line| format!("      {}\n", printable(line))))
     };
     let commands = entry.commands.as_ref().map(|commands| {
-        let introduction = "Once the cause is cured, an operator can free the keys that never ran. \
-            Keep these commands, because this advice then ends:";
-        paragraph(introduction) + &indented(commands)
+        let introduction = "After the fix, these commands release the keys that never ran. Keep \
+            them, because this finding then disappears:";
+        format!("   {}\n{}", wrap(introduction, 3), indented(commands))
     });
     entry.lines.iter().map(indented).chain(commands).collect()
 }
 
 pub(in crate::cli) fn paragraph(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!(" {}\n", wrap(text, 1)) }
-}
-
-/// The groups are in the order of their first items.
-fn grouped<T>(items: impl Iterator<Item = T>, is_alike: impl Fn(&T, &T) -> bool) -> Vec<Vec<T>> {
-    let mut groups: Vec<Vec<T>> = Vec::new();
-    for item in items {
-        match groups.iter_mut().find(|group| is_alike(&group[0], &item)) {
-            Some(group) => group.push(item),
-            None => groups.push(vec![item]),
-        }
-    }
-    groups
-}
-
-fn listed(items: impl Iterator<Item = String>) -> String {
-    let text = Vec::from_iter(items).join(", ");
-    if text.is_empty() { "-".to_owned() } else { text }
 }
 
 fn plural(count: u64, noun: &str) -> String {

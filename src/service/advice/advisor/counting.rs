@@ -16,6 +16,7 @@ use crate::service::advice::counts::Counts;
 use crate::service::advice::routes::Counter;
 use crate::service::advice::site::SiteRef;
 use crate::service::advice::{Symptom, cookies, findings, ledger, repeats, responses};
+use crate::service::details::Details;
 use crate::service::naming::key::brings_key;
 
 /// The statuses with which an API rejects a request for its caller or its path.
@@ -42,6 +43,18 @@ impl Advisor {
         self.count(|counts| {
             counts.requests += 1;
             counts.keyed += u64::from(has_key);
+        });
+    }
+
+    /// Notes which of the operation's `references` the record of `claim` has.
+    pub(super) fn count_references(&self, claim: &Claim) {
+        if self.settings.references.is_empty() || claim.print.details().is_none() {
+            return;
+        }
+        let found = Details::of_digest(&claim.print).references;
+        self.count(|counts| {
+            counts.with_references += 1;
+            counts.found_references.extend(found.into_keys().map(str::to_owned));
         });
     }
 

@@ -150,7 +150,7 @@ fn cluster_asks_questions_whose_settings_cure_the_routes() {
         let api = api().await;
         let (cluster, _other) = advised_cluster(&api, "").await;
         let printed = cluster.cli(&format!("policy advice --api {}", cluster.api(0))).await;
-        assert!(printed.unwrap().contains("POST /chat: buffered-stream, seen 2 times"));
+        assert!(printed.unwrap().contains("- buffered-stream, seen 2 times"));
         cluster.logged(0, r#""operation":"POST /typo""#).await;
 
         let has_other_cure =

@@ -134,15 +134,21 @@ fn failures_stand_out_even_if_the_retry_reaches_another_gateway() {
             cluster.cli(&format!("policy advice --api {}", cluster.api(0))).await.unwrap();
         let words = Vec::from_iter(printed.split_whitespace()).join(" ");
         for text in [
-            "! POST /pay (money) 2 0% 2 0 - - -",
-            "! POST /basket 3 100% 1 1 unauthenticated (1) - set-cookie",
-            "! POST /broken 2 100% 1 1 - 500 (1) -",
+            "! POST /pay (money) 2 requests, 0% with a key, 2 executions, 0 replays. - keyless-",
+            "Refused: unauthenticated (1). Left out of replays: set-cookie. - unlisted-credential",
+            "! POST /broken 2 requests, 100% with a key, 1 execution, 1 replay. Stored errors: 500",
+            "POST /basket",
             "had the header x-payment-id",
             r#"but had ["header:x-api-key"]"#,
-            "Each retry of such a request runs again",
+            "A retry without a key runs again",
         ] {
             assert_eq!(words.matches(text).count(), 1, "{text}\n{printed}");
         }
+        for finding in printed.split("\n  - ").skip(1) {
+            let counts = ["? ", "?\n", "docs/"].map(|text| finding.matches(text).count());
+            assert_eq!(counts, [0, 1, 1], "{finding}");
+        }
+        assert!(!printed.contains("protect = false"), "{printed}");
     });
 }
 
@@ -346,7 +352,7 @@ fn late_503_of_middleware_stands_out_after_a_renewal() {
 }
 
 #[test]
-fn table_lines_up_and_proposes_no_setting_for_a_put() {
+fn report_proposes_no_setting_for_a_put() {
     run(async {
         let api = Upstream::start().await;
         let cluster = cluster_for(&api, &first_policy("")).await;
@@ -355,9 +361,45 @@ fn table_lines_up_and_proposes_no_setting_for_a_put() {
 
         let printed =
             cluster.cli(&format!("policy advice --api {}", cluster.api(0))).await.unwrap();
-        let column = |text| printed.lines().find_map(|line| line.find(text)).unwrap();
-        assert_eq!(column("WITH KEY"), column("100%"), "{printed}");
-        assert!(printed.contains("unprotected") && !printed.contains(" = "), "{printed}");
+        assert!(printed.contains("ignored-key") && !printed.contains(" = "), "{printed}");
+    });
+}
+
+#[test]
+fn money_route_without_requests_and_reference_that_never_matched_stand_out() {
+    run(async {
+        let api = Upstream::start().await;
+        let money = |route: &str, reference: &str| {
+            format!("[[operation]]\nmatch = '{route}'\nmoney = true\nreferences = [{reference}]\n")
+        };
+        let auth = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'\n";
+        let refunds = money("POST /refunds", "'/order', 'query:order'");
+        let wrong = [auth, &money("POST /payments", "'query:order'"), &refunds].concat();
+        let cluster = cluster_for(&api, &wrong).await;
+        Admin("ops", cluster.api(0)).features_active().await;
+        for target in ["/api/payments?order=1", "/refunds", "/refunds?order=1"] {
+            post(&cluster, target, target, &[LIVE]).await;
+        }
+
+        let command = format!("policy advice --api {}", cluster.api(0));
+        let printed = cluster.cli(&command).await.unwrap();
+        let words = Vec::from_iter(printed.split_whitespace()).join(" ");
+        for text in [
+            "2 routes need attention",
+            "unmatched-reference: no request had /order (2 checked)",
+            "! POST /payments (money) 0 requests. - idle-money-route: no request has matched this \
+             route, but some went to POST /api/payments.",
+        ] {
+            assert!(words.contains(text), "{text}\n{printed}");
+        }
+
+        let routes = ["POST /api/payments", "POST /refunds"].map(|it| money(it, "'query:order'"));
+        apply(&cluster, &with_admin(&(auth.to_owned() + &routes.concat()))).await;
+        for target in ["/api/payments?order=2", "/refunds?order=2"] {
+            assert_eq!(post(&cluster, target, target, &[LIVE]).await.status, 201);
+        }
+        let printed = cluster.cli(&command).await.unwrap();
+        assert!(printed.contains("Nothing in these requests needs attention"), "{printed}");
     });
 }
 

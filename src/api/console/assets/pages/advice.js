@@ -24,9 +24,11 @@ const COLUMNS = [
 /** @type {() => PageLoader} */
 export function advicePage() {
   return async () => {
-    const { advice, routes: reported, uncounted_processes: uncounted } = await api.advice();
-    const routes = reported ?? [];
-    const findings = routes.flatMap(({ route, findings }) =>
+    const report = await api.advice();
+    const { advice, uncounted_processes: uncounted } = report;
+    const routes = report.routes ?? [];
+    const idle = report.idle_money_routes ?? [];
+    const findings = [...routes, ...idle].flatMap(({ route, findings }) =>
       findings.map((finding) => ({ route, ...finding })),
     );
     const byKind = Map.groupBy(findings, ({ meaning }) => meaning);
@@ -136,7 +138,7 @@ function adviceCard(entries) {
       Note: condition,
     }),
     distinct((entry) => entry.lines).map((lines) => copyableBlock(lines, "Copy the lines")),
-    commands.length > 0 && h("p", {}, "Once the cause is cured, free the keys that never ran:"),
+    commands.length > 0 && h("p", {}, "After the fix, release the keys that never ran:"),
     commands.map((text) => copyableBlock(text, "Copy the commands")),
   );
 }
