@@ -46,8 +46,19 @@ export function checkPolicy({ releaseOn, finalOn }: Policy): void {
   }
 }
 
+const refusals = new WeakSet<object>();
+
+/** The error for deferred work. No rule may take it for its own, even that of an enclosing run. */
+export function refusalError(message: string, options: ErrorOptions): TypeError {
+  const error = new TypeError(message, options);
+  refusals.add(error);
+  return error;
+}
+
 /** The most specific class that has a rule decides. Tests come last. */
 export function classify(error: unknown, policy: Policy): "release" | "final" | "unknown" {
+  if (refusals.has(error as object)) return "unknown";
+
   const isOwn = !isConsumed(error);
   const released = [...listed(policy.releaseOn), ...(isOwn ? [NothingSent] : [])].map(identityOf);
   const final = [...listed(policy.finalOn), ...(isOwn ? [FinalError] : [])].map(identityOf);

@@ -16,6 +16,7 @@ import {
   MARKER,
   type Policy,
   rebuild,
+  refusalError,
   responses,
 } from "./failures.js";
 import { fromBase64, jsonForm } from "./json.js";
@@ -219,7 +220,7 @@ async function judge(result: unknown, serializer: Serializer<unknown>): Promise<
   const refusal = await refusalOfResult("form" in encoded ? encoded.form : result);
   if (!refusal) return { effect: "result", encoded };
   const options = "cause" in encoded ? { cause: encoded.cause } : {};
-  return { effect: "unknown", error: new TypeError(refusal, options) };
+  return { effect: "unknown", error: refusalError(refusal, options) };
 }
 
 /** Completes the key with the first of `completions` that is small enough, or without a body. */

@@ -181,6 +181,13 @@ test("an error from reading the result reaches no rule", async () => {
   assert.equal(await client.run("jobs", 1, 1, () => "again"), "again");
 });
 
+test("the refusal of an inner result does not release the enclosing key", async () => {
+  const client = new InMemoryClient();
+  const work = (): Promise<unknown> => client.run("jobs", "inner", 1, () => payAll());
+  await assert.rejects(client.run("jobs", "outer", 1, work, { releaseOn: [TypeError] }), TypeError);
+  await assert.rejects(client.run("jobs", "outer", 1, pay), IndeterminateError);
+});
+
 test("async hooks are on only while some client has a run", () => {
   // The test runner turns the hooks on, so this needs a process of its own.
   const program = `
