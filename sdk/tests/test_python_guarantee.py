@@ -27,6 +27,7 @@ import requests
 import sqlalchemy
 import stripe
 from fastapi import Depends, FastAPI, Response
+from fastapi.responses import StreamingResponse
 from harness import HERE, TIMEOUT, Cluster
 from oncegate.asgi import IdempotencyMiddleware, Message, Receive, Scope, Send
 from oncegate.journal import Journal, JournalError
@@ -552,7 +553,7 @@ def test_outer_layer_commits_the_session_of_its_task(
 
 @pytest.mark.parametrize("interrupted", ["http.response.start", "http.response.body"])
 def test_timeout_inside_an_outer_send_loses_no_message(
-    cluster: Cluster, key: str, interrupted: str
+    cluster: Cluster, key: str, interrupted: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     limits: list[anyio.CancelScope] = []
 
@@ -579,6 +580,65 @@ def test_timeout_inside_an_outer_send_loses_no_message(
 
     response = asyncio.run(scenario())
     assert (response.status_code, response.text) == (201, "paid")
+    is_logged = any(key in it and "repair its rows" in it for it in warnings(caplog))
+    assert is_logged == (interrupted == "http.response.start")
+
+
+def test_client_that_has_left_does_not_cancel_an_outer_commit(
+    cluster: Cluster, engine: sqlalchemy.Engine, key: str
+) -> None:
+    database = create_async_engine(engine.url.set(drivername="sqlite+aiosqlite"))
+    session = AsyncSession(database)
+    incoming: list[Message] = [{"type": "http.request", "body": b"{}"}]
+
+    async def app(scope: Scope, receive: Receive, send: Send) -> None:
+        session.add(Payment())
+        await StreamingResponse([b"paid"], 201)(scope, receive, send)
+
+    async def receive() -> Message:
+        return incoming.pop() if incoming else {"type": "http.disconnect"}
+
+    async def commit(message: Message) -> None:
+        if message["type"] == "http.response.start":
+            await session.commit()
+
+    async def scenario() -> None:
+        client, protected = protect(app, cluster.endpoints)
+        headers = [(b"idempotency-key", key.encode())]
+        scope = {"type": "http", "method": "POST", "path": "/pay", "headers": headers}
+        try:
+            async with client, session:
+                await protected(scope, receive, commit)
+        finally:
+            await database.dispose()
+
+    asyncio.run(scenario())
+    assert count_rows(engine, Payment) == 1
+
+
+def test_close_waits_for_the_later_chunks_of_a_batch(cluster: Cluster, key: str) -> None:
+    async def scenario() -> None:
+        client = oncegate.AsyncClient(cluster.endpoints, "dev", request_timeout=TIMEOUT)
+        has_begun, is_at_last = asyncio.Event(), asyncio.Event()
+        items = [(f"{key}-{number}", number) for number in range(257)]
+        ended: list[int] = []
+
+        async def work(grant: oncegate.Grant, number: int) -> None:
+            has_begun.set()
+            if number == 256:
+                is_at_last.set()
+                await asyncio.sleep(0.5)
+            ended.append(number)
+
+        # This run keeps the closer waiting while the batch is between its chunks.
+        other = asyncio.create_task(client.run("jobs", key, 1, lambda grant: is_at_last.wait()))
+        batch = asyncio.create_task(client.run_batch("jobs", items, work))
+        await has_begun.wait()
+        await client.aclose()
+        assert len(ended) == len(items)
+        await asyncio.gather(other, batch)
+
+    asyncio.run(scenario())
 
 
 def test_close_does_not_wait_for_later_work(caplog: pytest.LogCaptureFixture) -> None:

@@ -12,7 +12,7 @@ from typing import Any, ParamSpec, Self, TypeVar, Unpack
 from . import _background, _transactions
 from ._batcher import ITEMS_MAX, Batcher
 from ._failures import consume
-from ._grant import Grant, as_current
+from ._grant import Grant, as_current, now
 from ._job import Job, Outcome, RunOptions, with_serializer
 from ._journal.core.finish import Declared
 from ._journal.hosts.context import slot_of
@@ -147,7 +147,7 @@ class AsyncClient:
         await self.aclose()
 
     def _batching(self) -> Protocol:
-        return replace(self._protocol, send=Batcher(self._transport).send)
+        return replace(self._protocol, send=Batcher(self._transport).send, batch_began=now())
 
     async def _close(self, closer: object) -> None:
         await self._protocol.drain(closer)

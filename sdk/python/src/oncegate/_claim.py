@@ -39,7 +39,7 @@ class Claim:
         # The request of an attempt that may have been granted unnoticed.
         self._unanswered: bytes | None = None
         self._lease: Lease | None = None
-        self._began = now()
+        self._began = protocol.batch_began or now()
         self._owner = current_owner()
         self._end: asyncio.Future[None] | None = None
 

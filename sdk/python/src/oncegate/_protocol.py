@@ -28,6 +28,8 @@ class Protocol:
     prefix: str = ""
     recovery: PerProcess[Recovery] = field(default_factory=lambda: PerProcess(Recovery))
     running: PerProcess[Running] = field(default_factory=lambda: PerProcess(Running))
+    # Every item of a batch counts as begun with it, so that closing waits for its later chunks.
+    batch_began: float | None = None
 
     async def call(
         self,

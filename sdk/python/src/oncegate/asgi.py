@@ -271,18 +271,19 @@ class _Execution:
     def __init__(self, claim: Claim, lease: Lease, receive: Receive, send: Send) -> None:
         self._claim, self._lease = claim, lease
         self._client_receive, self._client_send = receive, send
+        self._name = ""
         self._start: Message = {}
         self._body = bytearray()
         self._last: Message = {}
         # The only report of the outcome. A release has no result.
         self._report: Future[JsonObject] | Future[None] | None = None
-        self._undelivered = deque[Message]()
+        self._undelivered: deque[Message] | None = None
         self._delivering = asyncio.Lock()
-        self._reported = asyncio.Event()
+        self._delivered = asyncio.Event()
         self._forwarding = False
 
     async def run(self, app: App, scope: Scope, request: Message) -> None:
-        name = _name_of(scope)
+        self._name = _name_of(scope)
         added = dict(_to_bytes(self._lease.body["headers"]))
         scope["headers"] = [*(it for it in scope["headers"] if it[0] not in added), *added.items()]
         # These extensions would send a response without passing its bytes through here.
@@ -292,7 +293,7 @@ class _Execution:
             await _call(app, scope, _starting_with(request, self._receive), self._send, self)
         except Exception as error:
             if self._report and self._start:
-                _log_late_failure(name, self._start["status"], error)
+                _log_late_failure(self._name, self._start["status"], error)
             raise
         finally:
             await self._finish()
@@ -310,8 +311,8 @@ class _Execution:
         await self._deliver()
 
     async def _receive(self) -> Message:
-        # A client that disconnects must not cancel the execution.
-        await self._reported.wait()
+        # A client that disconnects must cancel neither the execution nor an outer layer's commit.
+        await self._delivered.wait()
         return await self._client_receive()
 
     async def _send(self, message: Message) -> None:
@@ -339,17 +340,27 @@ class _Execution:
     async def _deliver(self) -> None:
         """Send what is left of the response. A cancellation interrupts this, but not the report."""
         async with self._delivering:
-            if self._report and not self._reported.is_set():
-                self._undelivered += await self._decided_response(self._report)
-                self._reported.set()
+            if self._report and self._undelivered is None:
+                self._undelivered = deque(await self._decided_response(self._report))
 
-            while self._undelivered:
-                try:
-                    await self._client_send(self._undelivered[0])
-                except Exception:
-                    self._undelivered.clear()
-                    raise
-                self._undelivered.popleft()
+            try:
+                while self._undelivered:
+                    await self._send_first(self._undelivered)
+            finally:
+                self._delivered.set()
+
+    async def _send_first(self, messages: deque[Message]) -> None:
+        try:
+            await self._client_send(messages[0])
+        except asyncio.CancelledError as error:
+            # An outer layer may have been committing, and no second try brings its rows back.
+            if self._forwarding and "status" in messages[0]:
+                _log_late_failure(self._name, messages[0]["status"], error)
+            raise
+        except Exception:
+            messages.clear()
+            raise
+        messages.popleft()
 
     async def _decided_response(self, report: Future[Any]) -> list[Message]:
         try:
@@ -370,7 +381,7 @@ def _name_of(scope: Scope) -> str:
     return f"{route} with the key {keys[0]!r}" if keys else route
 
 
-def _log_late_failure(request: str, status: int, error: Exception) -> None:
+def _log_late_failure(request: str, status: int, error: BaseException) -> None:
     if status < 500:  # Otherwise, the response is the error's own page.
         log.error(
             "%s raised %s after its %d response, which that does not undo; if a commit has "
