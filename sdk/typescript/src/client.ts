@@ -167,15 +167,20 @@ export class Client {
     const pacer = new Pacer(idle, () => drain({ ...this.protocol, running: undefined }));
     const protocol = { ...this.protocol, send, pacer };
     const outcomes: PromiseSettledResult<Outcome<unknown>>[] = [];
-    while (outcomes.length < items.length) {
-      const chunk = items.slice(outcomes.length, outcomes.length + BATCH_ITEMS_MAX);
-      const shared = { ...options, journal: options.journal && declaredOnce(options.journal) };
-      const run = async ({ key, payload }: (typeof chunk)[number]): Promise<Outcome<unknown>> => {
-        checkWork(work, options);
-        return runJob(protocol, operation, key, payload, (grant) => work(grant, payload), shared);
-      };
-      outcomes.push(...(await track(protocol, () => Promise.allSettled(chunk.map(run)))));
-    }
+
+    // All chunks are one execution, so that `close` also waits for the later ones.
+    await track(protocol, async () => {
+      while (outcomes.length < items.length) {
+        const chunk = items.slice(outcomes.length, outcomes.length + BATCH_ITEMS_MAX);
+        const shared = { ...options, journal: options.journal && declaredOnce(options.journal) };
+        const run = async ({ key, payload }: (typeof chunk)[number]): Promise<Outcome<unknown>> => {
+          checkWork(work, options);
+          const item: Work<unknown> = (grant) => work(grant, payload);
+          return runJob(protocol, operation, key, payload, item, shared);
+        };
+        outcomes.push(...(await Promise.allSettled(chunk.map(run))));
+      }
+    });
     for (const outcome of outcomes) if (outcome.status === "rejected") consume(outcome.reason);
     return outcomes;
   }

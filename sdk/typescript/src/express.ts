@@ -32,7 +32,7 @@ import {
   scopeOf,
   seal,
 } from "./scope.js";
-import { TimeoutWatch } from "./timeouts.js";
+import { isDoubtful, TimeoutWatch } from "./timeouts.js";
 
 type Caller = string | number | null | undefined;
 
@@ -217,8 +217,10 @@ function proceed(req: Request, res: Response, next: NextFunction, header?: strin
 /** Runs the handlers and withholds their response until it is durable. */
 async function execute(lease: Lease, isDeclared: boolean, exchange: Exchange): Promise<void> {
   const { req, res, next, wasAnswered, timeouts } = exchange;
-  // Node.js discards the unread body of a client that has left. An answered one will not retry.
-  if (hasClientLeft(req) && !wasAnswered) return lease.release();
+  // An earlier answer such as 503 leaves the work to the retry. After any other, none will come.
+  if (wasAnswered && isDoubtful(res.statusCode)) return lease.release();
+  // Node.js discards the unread body when the client disconnects.
+  if (!wasAnswered && hasClientLeft(req)) return lease.release();
   if (isOvertaken(exchange)) return lease.release().then(() => giveUp(exchange));
 
   Object.assign(req.headers, Object.fromEntries(lease.claimed.headers ?? []));

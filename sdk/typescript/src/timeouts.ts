@@ -19,7 +19,7 @@ const RELEASING = [307, 308, 401, 407, 421, 425, 429];
 type Method = (...args: unknown[]) => unknown;
 
 /** Whether a response may be a timeout layer's, or would free the key of a running handler. */
-function isDoubtful(status: number, outcome: unknown): boolean {
+export function isDoubtful(status: number, outcome?: unknown): boolean {
   // A success can only be the handler's, and so can `NothingSent`.
   if (status < 300 || outcome === RETRYABLE) return false;
   return status >= 500 || status === 408 || RELEASING.includes(status) || outcome === "retryable";

@@ -219,6 +219,21 @@ test("an answered request runs once for its key", { timeout: 20_000 }, async (co
   assert.equal(runs, 1);
 });
 
+test("an earlier 503 leaves the key to the retry", { timeout: 20_000 }, async (context) => {
+  let [requests, payments] = [0, 0];
+  const client = clientWith();
+  const app = newApp().use(express.json(), (_, res, next) => {
+    if (++requests === 1) res.sendStatus(503);
+    next();
+  });
+  app.use(guard(client), (_, res) => res.end(String(++payments)));
+  const send = await serve(context, app);
+
+  assert.equal((await send()).status, 503);
+  await client.close();
+  assert.deepEqual([await (await send()).text(), payments], ["1", 1]);
+});
+
 test("a response during the claim abandons the request", async (context) => {
   let runs = 0;
   let answer: (() => unknown) | undefined;
@@ -279,6 +294,17 @@ test("close does not wait for later work", { timeout: 20_000 }, async () => {
   await Promise.all([earlier, closed]);
   laterMayEnd.open();
   await later;
+});
+
+test("close waits for every chunk of a batch", { timeout: 60_000 }, async () => {
+  const client = new Client(endpoint, { apiKey: "dev", requestTimeoutMs: 30_000 });
+  const items = Array.from({ length: 257 }, () => ({ key: randomUUID(), payload: 1 }));
+  let runs = 0;
+  const batch = client.runBatch("jobs", items, () => ++runs);
+
+  await client.close();
+  assert.equal(runs, items.length);
+  await batch;
 });
 
 test("close inside work or a handler waits only for other work", async (context) => {
