@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::get;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -109,7 +109,7 @@ pub(crate) fn next_router(
         traffic,
     });
     claims::routes()
-        .merge(admin_routes())
+        .merge(admin::routes::router())
         .merge(console::router())
         .merge(sso::routes())
         .route(health::PATH, get(health::alive))
@@ -121,49 +121,6 @@ pub(crate) fn next_router(
         .fallback(not_found)
         .method_not_allowed_fallback(wrong_method)
         .with_state(api)
-}
-
-fn admin_routes() -> Router<Arc<Api>> {
-    Router::new()
-        .route("/v1/admin/record", get(admin::get))
-        .route("/v1/admin/records", get(admin::list))
-        .route("/v1/admin/records/resolve", post(admin::resolve))
-        .route("/v1/admin/records/steps", get(admin::step_groups))
-        .route("/v1/admin/records/resume", post(admin::resume))
-        .route("/v1/admin/records/pause", post(admin::pause))
-        .route("/v1/admin/records/decide", post(admin::decide_step))
-        .route("/v1/admin/records/accept-database", post(admin::accept_database))
-        .route("/v1/admin/records/lookup", post(admin::look_up))
-        .route("/v1/admin/records/reject", post(admin::reject))
-        .route("/v1/admin/records/forget", post(admin::forget))
-        .route("/v1/admin/records/erase", post(admin::erase))
-        .route("/v1/admin/records/erasure", get(admin::erasure))
-        .route("/v1/admin/records/import", post(admin::import))
-        .route("/v1/admin/audit", get(admin::list_audit))
-        .route("/v1/admin/credential", post(admin::name_credential))
-        .route("/v1/admin/cluster", get(admin::status))
-        .route("/v1/admin/cluster/digest", get(admin::digest))
-        .route("/v1/admin/cluster/replicas", get(admin::replicas))
-        .route("/v1/admin/cluster/safe-to-stop", get(admin::safe_to_stop))
-        .route("/v1/admin/cluster/transfer", post(admin::transfer))
-        .route("/v1/admin/cluster/end-quarantine", post(admin::end_quarantine))
-        .route("/v1/admin/cluster/accept-clock", post(admin::accept_clock))
-        .route("/v1/admin/cluster/set-address", post(admin::set_address))
-        .route("/v1/admin/cluster/add-node", post(admin::add_node))
-        .route("/v1/admin/cluster/remove-node", post(admin::remove_node))
-        .route("/v1/admin/cluster/drain", post(admin::drain))
-        .route("/v1/admin/cluster/undrain", post(admin::undrain))
-        .route("/v1/admin/cluster/set-dead-after", post(admin::set_dead_after))
-        .route("/v1/admin/cluster/reshard", post(admin::reshard))
-        .route("/v1/admin/cluster/move-shard", post(admin::move_shard))
-        .route("/v1/admin/policy", get(admin::show_policy).post(admin::apply_policy))
-        .route("/v1/admin/policy/history", get(admin::policy_history))
-        .route("/v1/admin/policy/advice", get(admin::advice))
-        .route("/v1/admin/policy/abandon", post(admin::abandon_naming))
-        .route("/v1/admin/operations", get(admin::operations))
-        .route("/v1/admin/stats", get(admin::stats))
-        .route("/v1/admin/whoami", get(admin::whoami))
-        .route_layer(axum::middleware::from_fn(admin::audit_trail::complete))
 }
 
 /// The router used until a policy is loaded. It serves only health and metrics.

@@ -134,7 +134,7 @@ fn repository_paths_exist() {
     let dirs = ["src/", "cluster/", "protocol/", "jepsen/", "tests/", "scripts/", "docs/"];
     let mut missing = Vec::new();
     for page in pages() {
-        for word in read(&page).split([' ', '\n', '`']) {
+        for word in read(&page).split([' ', '\n', '`', '#']) {
             if dirs.iter().any(|dir| word.starts_with(dir))
                 && !word.contains('$')
                 && !root().join(word).exists()
@@ -187,7 +187,12 @@ fn string_value(expression: &str) -> String {
 fn reference_lists_every_route() {
     let methods = ["GET", "POST", "PUT", "PATCH", "DELETE"];
     let mut routes = Names::new();
-    for call in source("src/api").split(".route(").skip(1) {
+    for line in read("src/api/admin/routes.rs").lines().filter(|line| line.contains("\" => ")) {
+        let (method, rest) = line.trim().split_once(" \"").unwrap();
+        let (path, _) = rest.split_once('"').unwrap();
+        routes.insert(format!("{} {path}", method.to_uppercase()));
+    }
+    for call in source("src/api").split(".route(").skip(1).filter(|it| !it.starts_with('$')) {
         let (path, handlers) = arguments(call).split_once(',').unwrap();
         let path = string_value(path.trim());
         let served = methods.iter().filter(|it| handlers.contains(&(it.to_lowercase() + "(")));

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use utoipa::OpenApi;
 
 use super::JSON;
-use super::admin::openapi::AdminApi;
+use super::admin::routes::AdminApi;
 use super::claims::ClaimsApi;
 use crate::problem::{Code, Executed};
 
