@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 
 use crate::config::{
     Field, GatewaySettings, Isolate, KeyScope, Mode, Operation, OperationSettings, Policy, Protect,
-    Source,
+    Rotation, Source,
 };
 use crate::problem::Code;
 
@@ -63,6 +63,9 @@ pub struct PublishedTerms {
     #[serde(skip_serializing_if = "Option::is_none")]
     unlisted: Option<OperationTerms>,
     not_honoured: Exclusions,
+    /// Whether a retry with a refreshed credential is refused.
+    #[serde(skip)]
+    compares_credentials: bool,
 }
 
 /// Where a key has no effect.
@@ -255,6 +258,10 @@ impl PublishedTerms {
                 unlisted_routes: !keyed,
                 unlisted_marker: (!keyed).then_some("Idempotency-Status: ignored"),
             },
+            compares_credentials: matches!(
+                policy.auth_options.rotation(),
+                Some(Rotation::Rotating | Rotation::Mixed)
+            ),
         }
     }
 

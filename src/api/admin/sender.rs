@@ -14,14 +14,15 @@ use crate::service::quarantine::is_sender_unproven;
 
 /// The advice on such a record, once it waits for an operator.
 pub(super) const ADVICE: &str = "The lost cluster may have executed a request with this key, and \
-    a stranger may have sent it first since. Check upstream. If the request executed, import it: a \
-    completion would give its response to the first sender. Otherwise release it, or finish the \
-    restore.";
+    a stranger may have sent it first since. Check upstream. If the request executed, import it, \
+    or complete it with a response that holds nothing private, because the first sender receives \
+    that response. Otherwise release it, or finish the restore.";
 
 /// Accompanies the completion of such a record.
-pub(super) const WARNING: &str = "a completion gives the response to this key's first sender, who \
-    may be a stranger; use `oncegate records import` instead, or correct the response of a key \
-    that is completed already (a forgotten key would execute again)";
+pub(super) const WARNING: &str = "this key's first sender since the restore receives the response, \
+    and may be a stranger. If the response holds anything private, use `oncegate records import` \
+    instead, or correct the response if the key is completed already. Do not forget the key, \
+    because it would execute again";
 
 pub(super) fn is_unproven(policy: &Policy, name: &RecordName, record: &Record) -> bool {
     matches!(record, Record::Live(generation) if is_sender_unproven(policy, name, generation))

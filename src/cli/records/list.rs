@@ -4,7 +4,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use protocol::cause::Cause;
 use protocol::internal::next::Actor;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::read::OTHERS_MAY_MATCH;
 use super::session::{Session, block_on};
@@ -16,6 +16,9 @@ use crate::cli::cells::labelled;
 use crate::cli::response::{Page, Refusal, decode, decode_record};
 
 const PAGE_MAX: usize = 100;
+
+/// The most operations that a warning names.
+const NAMES_MAX: usize = 20;
 
 #[derive(Debug, Args)]
 pub(super) struct ListArgs {
@@ -227,6 +230,9 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
     };
     let (after, limit) = (args.after.clone(), args.limit as usize);
     let next = args.filters.fetch(&args.api, &more, after, limit, collect)?;
+    if let Some(operation) = args.filters.operation.as_deref().filter(|_| records.is_empty()) {
+        warn_if_unknown(&args.api, operation);
+    }
     if args.api.json {
         println!("{}", json!({ "records": records, "next": next }));
         return Ok(());
@@ -239,6 +245,20 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
         None => println!("{} waiting", records.len()),
     }
     Ok(())
+}
+
+/// An empty list for a mistyped operation would pass for an all-clear. The name is not refused,
+/// because records outlive their operation.
+fn warn_if_unknown(api: &ApiArgs, operation: &str) {
+    let Ok(list) = api.get("/v1/admin/operations", &Map::new()) else { return };
+    let Some(operations) = list["operations"].as_array() else { return };
+    let names = Vec::from_iter(operations.iter().filter_map(|it| it["name"].as_str()));
+    if !names.contains(&operation) {
+        eprintln!(
+            "warning: the active policy has no operation {operation:?}; its operations are {:?}",
+            &names[..names.len().min(NAMES_MAX)]
+        );
+    }
 }
 
 fn print_record(listed: &AdminRecord<'_>, shows_every_state: bool) {

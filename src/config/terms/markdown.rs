@@ -8,6 +8,11 @@ use crate::problem::{Code, PAGES};
 
 const UNLISTED: &str = "Every route that this page does not name";
 
+/// The one `key-reused` after which a new key may repeat the request.
+const OTHER_CREDENTIAL: &str = "\nSend a retry with the same token or session cookie as its first \
+    request. With a different one, it\nmay get `key-reused` with the cause `other-credential`. \
+    **The request may then have run,** so look up its\nresult before you use a new key.\n";
+
 /// Routes that have the same terms.
 struct Group {
     routes: Vec<String>,
@@ -45,6 +50,7 @@ impl PublishedTerms {
         page += &self.unprotected();
         if !groups.is_empty() {
             page += &self.errors();
+            page += if self.compares_credentials { OTHER_CREDENTIAL } else { "" };
         }
         page
     }

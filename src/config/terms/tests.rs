@@ -234,6 +234,18 @@ fn markdown_says_all_that_is_published() {
 }
 
 #[test]
+fn markdown_warns_that_a_retry_with_a_refreshed_token_may_have_run() {
+    for (credentials, warns) in [("rotating", true), ("stable", false)] {
+        let text = format!(
+            "[auth.passthrough]\ntenant = 'app'\nfrom = ['header:Authorization']\n\
+             credentials = '{credentials}'\n"
+        );
+        let page = PublishedTerms::of(&policy(&text), None).to_markdown();
+        assert_eq!(page.contains("`other-credential`"), warns, "{page}");
+    }
+}
+
+#[test]
 fn markdown_states_shared_terms_once() {
     let text = "[defaults]\nprofile = 'stripe'\nretention = '24h'\n\
                 [[operation]]\nmatch = 'POST /slow'\nretention = '7d'\n\

@@ -223,6 +223,20 @@ fn held_money_keys_are_counted_beforehand_and_named_when_they_are_freed() {
         let status = cli(&cluster, "status").await.unwrap();
         assert!(status.contains("3 held money keys are waiting"), "{status}");
 
+        // A mistyped operation is no all-clear, and a known one without records is not doubted.
+        for (filters, warns) in
+            [("--operation order", true), ("--operation orders --cause timeout", false)]
+        {
+            let output = std::process::Command::new(env!("CARGO_BIN_EXE_oncegate"))
+                .args(format!("records list --api {} {filters}", cluster.api(0)).split(' '))
+                .env("ONCEGATE_TOKEN", "ops")
+                .output()
+                .unwrap();
+            assert_eq!(output.stdout, b"0 waiting\n", "{output:?}");
+            let warning = String::from_utf8(output.stderr).unwrap();
+            assert_eq!(warning.contains(r#"its operations are ["orders""#), warns, "{warning}");
+        }
+
         let ended = cli(&cluster, "end-quarantine --force --reason x --tenant b").await.unwrap();
         assert!(ended.contains("2 held money keys are freed"), "{ended}");
         assert!(ended.contains("orders, tenant b, key desk, /item = desk"), "{ended}");

@@ -196,7 +196,7 @@ fn tokens_of_a_closed_tenant_do_not_pass_through_to_an_open_one_under_another_is
         let old = rules("b", "https://old");
         let (cluster, _) = restored_after([old.clone(), old.clone()], &upstream, lose).await;
 
-        // While the passthrough tenant is closed too, the issuer and an open tenant's key may change.
+        // With the passthrough tenant closed too, the issuer and an open tenant's key may change.
         open(&cluster, "b").await;
         apply(&cluster, &rules("b", "https://new")).await;
         apply(&cluster, &rules("rotated", "https://new")).await;
