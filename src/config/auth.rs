@@ -38,7 +38,7 @@ pub struct AuthSettings {
 pub struct JwtSettings {
     /// The required `iss` claim.
     pub issuer: String,
-    /// The value that the `aud` claim must equal or contain; the first, if the policy lists several.
+    /// The value that the `aud` claim must equal or contain. Of a list, the first value.
     pub audience: String,
     /// The file of the issuer's public keys, a JWK Set (RFC 7517). Empty with `jwks_url`.
     pub jwks_file: PathBuf,

@@ -12,7 +12,7 @@ pub(crate) fn parse(body: &[u8]) -> Option<&RawValue> {
     serde_json::from_slice(body).ok()
 }
 
-/// Like [`parse`], but also accepts [unpaired surrogates](surrogates). Fingerprints must not use it.
+/// Like [`parse`], but also accepts [unpaired surrogates](surrogates). Not for fingerprints.
 pub(crate) fn parse_for_fields(body: &[u8]) -> Option<&RawValue> {
     parse(body).or_else(|| {
         let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);

@@ -44,7 +44,7 @@ fn replace_unpaired(text: &[u8]) -> Option<Vec<u8>> {
     repaired
 }
 
-/// The value of the escape `\uXXXX` that starts at `at`.
+/// The value of the escape, such as `\ud83d`, that starts at `at`.
 fn code_unit(text: &[u8], at: usize) -> Option<u32> {
     let digits = text.get(at..at + REPLACEMENT.len())?.strip_prefix(br"\u")?;
     digits.iter().try_fold(0, |unit, digit| Some(unit * 16 + char::from(*digit).to_digit(16)?))

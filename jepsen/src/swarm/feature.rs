@@ -99,7 +99,7 @@ pub(super) enum Setting {
     PathCheck,
     /// The handler with a journal reports success before it begins, if it finds its charge
     Shortcut,
-    /// Passthrough callers refresh their tokens, under the README's policy
+    /// Passthrough callers refresh their tokens, under the guide's policy
     Rotating,
     /// They refresh their tokens, and a route of the API names them
     ForwardAuth,

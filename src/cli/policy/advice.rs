@@ -24,8 +24,8 @@ use crate::service::policy::{difference, place};
 use crate::telemetry::text::printable;
 
 /// What the report cannot show. Its absence must not reassure anyone.
-const UNSEEN: &str = "Anyone can send a request, so answer from your API's code. Traffic cannot show \
-    which\nheader selects an account, or what a proxy does; `oncegate verify` tests both.";
+const UNSEEN: &str = "Anyone can send a request, so answer from your API's code. Traffic cannot \
+    show which\nheader selects an account, or what a proxy does; `oncegate verify` tests both.";
 
 const ASK_FOR_DIFF: &str = "To get these timeouts as a diff against your policy, add the name of \
     its file to this command.";

@@ -55,7 +55,8 @@ fn stranger(subject: Subject<'_>, sent: &[&String]) -> Entry {
         symptom: format!("{NONE_LISTED}, but had {}.", list(names)),
         remedy: format!(
             "Do your own clients sign in with one of these, and send the same value in each retry? \
-             If so, set from = {from}, with its name for NAME, or with \"cookie:NAME\" for a cookie."
+             If so, set from = {from}, with its name for NAME, or with \"cookie:NAME\" for a \
+             cookie."
         ),
         condition: format!(
             "List what identifies the caller in your API's code, because anyone can send such a \
