@@ -19,7 +19,7 @@ use protocol::Millis;
 use protocol::internal::command::{Claim, Command, Grant, Replay};
 use protocol::internal::execution::resend::{Input, OperationState, Output, Resender};
 use protocol::internal::execution::{
-    Action, ClientResponse, Disposition, Event, Upstream as UpstreamEvent,
+    Action, ClientResponse, Disposition, Event, Failure, Upstream as UpstreamEvent,
 };
 use protocol::internal::steps::Report;
 use protocol::internal::{Outcome, RequestDigest};
@@ -43,11 +43,12 @@ use super::waiting::{self, Reply};
 use crate::admission::{InFlight, Reservation, Turn};
 use crate::config::ResponseTiming;
 use crate::net::offload;
-use crate::problem::{Code, Problem};
+use crate::problem::{Code, Problem, ServeAgain};
 use crate::service::backend::Store;
 use crate::service::blocked_key;
 use crate::service::claim_input::ClaimInput;
 use crate::service::misrouted;
+use crate::service::submit::CheckError;
 use crate::service::{journal, submit};
 
 /// Timeout for reading a record's expiry after a takeover: two global round trips. On timeout the
@@ -98,7 +99,7 @@ struct Driver {
     /// In-flight submissions and reads. Each has a deadline, and there are only a few at a time.
     replies: FuturesUnordered<BoxFuture<ShardReply>>,
     /// A persistent claim error to report to the client.
-    refusal: Option<ClaimError>,
+    refusal: Option<Box<Problem>>,
     /// Whether a reply showed that an earlier attempt of this request may have executed.
     is_retry: bool,
     /// The report in the latest marker.
@@ -282,14 +283,15 @@ impl Driver {
                 let Job { backend, claim, input, .. } = &self.job;
                 let until = Instant::now() + SUBMIT_WAIT;
                 let checked = submit::withhold_unmatched(backend, claim, input, decided, until);
-                let checked = checked.await;
-                self.refusal = checked
-                    .as_ref()
-                    .err()
-                    .filter(|it| it.is_lasting())
-                    .cloned()
-                    .map(ClaimError::Other);
-                Event::Reply { number, reply: checked.map_err(|error| failure(&error)) }
+                let (reply, refusal) = match checked.await {
+                    Ok(decided) => (Ok(decided), None),
+                    Err(CheckError::ServeAgain) => (Err(Failure::Lasting), Some(ServeAgain.into())),
+                    Err(CheckError::Submit(error)) => {
+                        (Err(failure(&error)), error.is_lasting().then(|| error.into()))
+                    }
+                };
+                self.refusal = refusal.map(Box::new);
+                Event::Reply { number, reply }
             }
             event => event,
         };
@@ -365,7 +367,7 @@ impl Driver {
                 self.job.terms.render_problem(Problem::retry_unavailable())
             }
             (ClientResponse::ShardUnavailable, Some(refusal)) => {
-                self.job.terms.render_problem(refusal.into())
+                self.job.terms.render_problem(*refusal)
             }
             (ClientResponse::Indeterminate, _) if self.job.resumes.is_some() => {
                 self.job.terms.render_problem(journal::blocked(self.job.terms.indeterminate_status))
@@ -493,7 +495,7 @@ impl Driver {
         tokio::select! {
             progress = self.exchange.next_exchange_event() => self.on_exchange_event(progress),
             Some((event, lasting)) = self.replies.next() => {
-                self.refusal = lasting.or(self.refusal.take());
+                self.refusal = lasting.map(|error| Box::new(error.into())).or(self.refusal.take());
                 Input::Attempt(event)
             }
             Some(()) = OptionFuture::from(self.frozen.as_mut()) => {

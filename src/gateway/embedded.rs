@@ -8,7 +8,6 @@ use std::time::Instant;
 
 use axum::response::Response;
 use bytes::Bytes;
-use cluster::SubmitError;
 use http::{HeaderMap, request, response};
 use protocol::cause::Cause;
 use protocol::command::{Grant, Replay};
@@ -37,7 +36,7 @@ use crate::config::{CallerKind, Mode, OperationSettings, Policy, RouteMatch};
 use crate::net::body::decompress::Content;
 use crate::net::json_rpc::Call;
 use crate::net::offload;
-use crate::problem::{Code, Problem};
+use crate::problem::{Code, Problem, ServeAgain};
 use crate::protocols::{Extent, Protocol, RequestShape};
 use crate::service::advice::Advisor;
 use crate::service::backend::Store;
@@ -141,7 +140,7 @@ impl Incoming {
             }
         };
         if self.is_former && !located.as_ref().is_ok_and(|it| it.is_former) {
-            return Err(SubmitError::ConfigMismatch.into());
+            return Err(ServeAgain.into());
         }
         Ok(located)
     }

@@ -24,7 +24,6 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use cluster::SubmitError;
 use futures_util::FutureExt;
 use http::StatusCode;
 use http::request::Parts;
@@ -46,7 +45,7 @@ use crate::admission::{BodyMemory, Holder, InFlight};
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, OperationSettings, RouteMatch};
 use crate::net::listener::Client;
-use crate::problem::{Code, Problem};
+use crate::problem::{Code, Problem, ServeAgain};
 use crate::protocols::{Message, Recipient, grpc};
 use crate::service::advice::declared_length;
 use crate::service::claim::PreparedClaim;
@@ -330,7 +329,7 @@ impl Gateway {
         let search = self.search(head, Ok(identity), Mode::Enforce);
         let located = search.locate_if(!route.is_former, subject).await?;
         // Without a record, the former one has just ended, and the request is served again.
-        located.ok_or_else(|| SubmitError::ConfigMismatch.into())
+        located.ok_or_else(|| ServeAgain.into())
     }
 
     /// The inputs of stages 8 to 11, as if no client waited.

@@ -251,7 +251,7 @@ impl<'a> Observer<'a> {
         let mut prepared = self.prepare(&store, record, subject, None).await?;
         let mut decided = match claim(&store, &mut prepared).await {
             // The claim may have removed a router's answer to another spelling.
-            Err(problem) if problem.code() == Code::ConfigMismatch => {
+            Err(problem) if problem.serves_again() => {
                 prepared.claim.seen = store.seen(&prepared.claim.name)?;
                 claim(&store, &mut prepared).await?
             }

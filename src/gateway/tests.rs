@@ -1,6 +1,5 @@
 //! Black-box gateway tests, with real sockets and a backend that runs the real state machine.
 
-pub(in crate::gateway) mod backend;
 pub(in crate::gateway) mod http2_stub;
 pub(in crate::gateway) mod stub;
 

@@ -77,6 +77,9 @@ impl Style {
         let item = problem.item();
         let (code, retryable) = (problem.code, problem.retryable);
         response.extensions_mut().insert(code);
+        if problem.serves_again {
+            response.extensions_mut().insert(super::ServeAgain);
+        }
         response.extensions_mut().insert(super::instance::Instance(instance));
         let (detail, executed) = (problem.detail, problem.executed);
         response.extensions_mut().insert(Summary { detail, retryable, executed });

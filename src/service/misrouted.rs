@@ -5,7 +5,6 @@
 
 use std::time::Instant;
 
-use cluster::SubmitError;
 use http::header::{CONTENT_ENCODING, LOCATION};
 use http::response::Parts;
 use protocol::internal::record::{Generation, State};
@@ -17,6 +16,7 @@ use sha2::{Digest, Sha256};
 use super::backend::Store;
 use super::claim_input::ClaimInput;
 use super::details::Details;
+use super::submit::CheckError;
 use crate::config::{OperationSettings, spelling};
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::effect::router::{self, Rejection};
@@ -79,15 +79,15 @@ pub(crate) fn is_possible(decided: &CommandOutput) -> bool {
 ///
 /// # Errors
 ///
-/// `ConfigMismatch` once the key is free, which makes every entry point serve the request again.
-/// Any other error if the record cannot be read or removed.
+/// [`CheckError::ServeAgain`] once the key is free. Another error if the record cannot be read or
+/// removed.
 pub(super) async fn discard(
     store: &Store,
     claim: &Claim,
     input: &ClaimInput,
     decided: CommandOutput,
     deadline: Instant,
-) -> Result<CommandOutput, SubmitError> {
+) -> Result<CommandOutput, CheckError> {
     let (Outcome::Replay(replay), Some((operation, sent))) = (&decided.outcome, input.routed())
     else {
         return Ok(decided);
@@ -109,7 +109,7 @@ pub(super) async fn discard(
     let forget = Command::Forget { name: claim.name.clone(), fence: stored.fence };
     store.submit(forget, deadline).await?;
     tokio::time::sleep(FORGET_WAIT.to_std()).await;
-    Err(SubmitError::ConfigMismatch)
+    Err(CheckError::ServeAgain)
 }
 
 fn is_misrouted(

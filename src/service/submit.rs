@@ -10,7 +10,7 @@ use protocol::{Fingerprint, ShardPosition};
 
 use crate::config::ReplayMode;
 use crate::net::offload;
-use crate::problem::{Executed, Problem};
+use crate::problem::{Executed, Problem, ServeAgain};
 use crate::service::backend::Store;
 use crate::service::claim_input::ClaimInput;
 use crate::service::{misrouted, request_log};
@@ -54,7 +54,12 @@ pub(crate) async fn claim(
             backend.claim(claim.clone(), options, deadline).await
         };
         let decided = match decided {
-            Ok(decided) => withhold_unmatched(backend, claim, input, decided, deadline).await,
+            Ok(decided) => match withhold_unmatched(backend, claim, input, decided, deadline).await
+            {
+                Ok(decided) => Ok(decided),
+                Err(CheckError::Submit(error)) => Err(error),
+                Err(CheckError::ServeAgain) => return Err(ServeAgain.into()),
+            },
             Err(refusal @ ClaimError::Backlog(_)) if !is_retry => return Err(refusal.into()),
             Err(error) => Err(error.into()),
         };
@@ -101,19 +106,29 @@ pub(crate) async fn command(
     Err(Problem::from(SubmitError::TimedOut).with_executed(Executed::Unknown))
 }
 
+/// Why a replay could not be checked, or is withheld.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CheckError {
+    #[error(transparent)]
+    Submit(#[from] SubmitError),
+    /// The replay's record has been removed; see [`ServeAgain`].
+    #[error("the record has been removed")]
+    ServeAgain,
+}
+
 /// Turns a replay into key reuse if the caller must match the request, and the record was imported
 /// without one. Also withholds a [router's answer](misrouted) to another spelling of the path.
 ///
 /// # Errors
 ///
-/// If the record cannot be looked up.
+/// If the record cannot be looked up, or has been removed.
 pub(crate) async fn withhold_unmatched(
     backend: &Store,
     claim: &Claim,
     input: &ClaimInput,
     mut decided: CommandOutput,
     deadline: Instant,
-) -> Result<CommandOutput, SubmitError> {
+) -> Result<CommandOutput, CheckError> {
     if misrouted::is_possible(&decided) {
         decided = Box::pin(misrouted::discard(backend, claim, input, decided, deadline)).await?;
     }

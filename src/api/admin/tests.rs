@@ -340,7 +340,7 @@ async fn decision_with_a_lost_response_is_found_in_the_record() {
 async fn invalid_decisions_are_rejected() {
     let served = serve();
     let grant = served.lose("A", "k").await;
-    let before = served.backend.submitted();
+    let before = served.backend.kinds().len();
     let good = completed(&grant, "A");
     for (body, word) in [
         (without(good.clone(), "reason"), "reason"),
@@ -370,7 +370,7 @@ async fn invalid_decisions_are_rejected() {
         let (status, response) = served.send("GET", &path, "eye", Value::Null).await;
         assert_eq!(status, 400, "{query}: {response}");
     }
-    assert_eq!(served.backend.submitted(), before, "nothing was submitted");
+    assert_eq!(served.backend.kinds().len(), before, "nothing was submitted");
 }
 
 #[tokio::test]

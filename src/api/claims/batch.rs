@@ -33,8 +33,8 @@ use crate::admission::Reservation;
 use crate::api::{Api, extract, json};
 use crate::net::json::short_list;
 use crate::net::offload;
-use crate::problem::{Code, Problem};
-use crate::service::policy::retry::{Handled, Outdated};
+use crate::problem::{Code, Problem, ServeAgain};
+use crate::service::policy::retry::Handled;
 
 const ITEMS_MAX: usize = 256;
 
@@ -251,7 +251,7 @@ impl BatchResponse {
         let mut response = json(StatusCode::OK, out);
         if is_outdated {
             // Items that have succeeded get the same result again.
-            response.extensions_mut().insert(Outdated);
+            response.extensions_mut().insert(ServeAgain);
         }
         response
     }

@@ -416,7 +416,7 @@ async fn lost_response_is_retried() {
     served.backend.lose_response();
     let claimed = served.claim("1").await;
     assert_eq!(claimed.status, 201, "{}", claimed.body);
-    assert_eq!(served.backend.submitted(), 2);
+    assert_eq!(served.backend.kinds().len(), 2);
     let grant = json!({"operation": "orders", "key": "k",
         "fence": claimed.body["fence"], "token": claimed.body["token"]});
     served.backend.lose_response();

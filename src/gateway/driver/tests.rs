@@ -16,10 +16,10 @@ use crate::admission::{BodyMemory, ExecutionSlots};
 use crate::config::OperationSettings;
 use crate::config::{CallerKind, Operation};
 use crate::gateway::headers::ForwardedKey;
-use crate::gateway::tests::backend::{Fault, Kind, SubmitErrorKind, TestBackend};
 use crate::gateway::tests::operation;
 use crate::gateway::tests::stub::{Step, Stub, TIMEOUT};
 use crate::protocols::effect::EffectRules;
+use crate::service::backend::tests::{Fault, Kind, MemoryBackend};
 use crate::service::backend::{ClaimStore, Clock};
 use crate::service::claim_input::ClaimContent;
 
@@ -31,7 +31,7 @@ const CREATED: &str = "HTTP/1.1 201 Created\r\ncontent-type: application/json\r\
 
 /// A fixture that runs requests for one key.
 struct Bench {
-    backend: TestBackend,
+    backend: MemoryBackend,
     upstream: Upstream,
     operation: Operation,
     key: &'static str,
@@ -50,7 +50,7 @@ struct Seen {
 impl Bench {
     /// Creates a fixture for the upstream at `address`, with the minimum lease.
     fn new(address: SocketAddr) -> Self {
-        let backend = TestBackend::new();
+        let backend = MemoryBackend::running();
         let clock = backend.clone();
         let uri = format!("http://{address}").parse().unwrap();
         let upstream = Upstream::new(&uri, None, Arc::new(move || clock.boot()));

@@ -10,7 +10,6 @@ use protocol::internal::stored::Obstacle;
 use protocol::internal::{Command, Record};
 use tokio::sync::{Notify, watch};
 
-use super::backend::TestBackend;
 use super::client::Served;
 use super::policy;
 use super::stub::{Step, Stub};
@@ -19,6 +18,7 @@ use crate::config::encryption::EncryptionSettings;
 use crate::gateway::{Gateway, background};
 use crate::net::shutdown;
 use crate::service::backend::tests::Double;
+use crate::service::backend::tests::MemoryBackend;
 use crate::service::encryption::Encryption;
 
 fn operation(name: &str) -> String {
@@ -40,12 +40,12 @@ async fn serve(stub: &Stub, operations: &str) -> Served {
     let settings = EncryptionSettings { key_file: file.path().to_owned(), decrypt_only: false };
     let keys = Encryption::start(Some(&settings)).unwrap();
 
-    let backend = TestBackend::new();
+    let backend = MemoryBackend::running();
     backend.with_shard(|shard| shard.request_keys = Some(keys));
     Served::requesting(backend, stub.address, operations).await
 }
 
-fn steer(backend: &TestBackend, action: Steering) {
+fn steer(backend: &MemoryBackend, action: Steering) {
     let fence = backend.record().unwrap().generation().unwrap().fence;
     backend.decide(Command::Steer { name: backend.name().unwrap(), fence, action });
 }

@@ -10,7 +10,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use super::backend::TestBackend;
 use super::stub::{Stub, TIMEOUT};
 use super::{API_KEY, policy};
 use crate::admission::BodyMemory;
@@ -20,12 +19,13 @@ use crate::gateway::Gateway;
 use crate::net::listener;
 use crate::net::shutdown::{self, Stopper};
 use crate::net::tls::ClientTls;
+use crate::service::backend::tests::MemoryBackend;
 
 /// A gateway on a dedicated port, stopped on drop.
 pub(super) struct Served {
     pub(super) address: SocketAddr,
-    pub(super) backend: TestBackend,
-    pub(super) gateway: Gateway<TestBackend>,
+    pub(super) backend: MemoryBackend,
+    pub(super) gateway: Gateway<MemoryBackend>,
     _stopper: Stopper,
 }
 
@@ -45,12 +45,12 @@ impl Served {
     }
 
     pub(super) async fn before(upstream: SocketAddr, operations: &str) -> Self {
-        Self::requesting(TestBackend::new(), upstream, operations).await
+        Self::requesting(MemoryBackend::running(), upstream, operations).await
     }
 
     /// Starts a gateway on a shared backend.
     pub(super) async fn requesting(
-        backend: TestBackend,
+        backend: MemoryBackend,
         upstream: SocketAddr,
         operations: &str,
     ) -> Self {
@@ -59,16 +59,16 @@ impl Served {
 
     /// Starts a gateway in front of a TLS upstream.
     pub(super) async fn before_tls(upstream: SocketAddr, tls: ClientTls) -> Self {
-        Self::start(TestBackend::new(), upstream, Some(tls), "", memory()).await
+        Self::start(MemoryBackend::running(), upstream, Some(tls), "", memory()).await
     }
 
     /// Starts a gateway with the given body memory budget.
     pub(super) async fn within(memory: BodyMemory, stub: &Stub, operations: &str) -> Self {
-        Self::start(TestBackend::new(), stub.address, None, operations, memory).await
+        Self::start(MemoryBackend::running(), stub.address, None, operations, memory).await
     }
 
     async fn start(
-        backend: TestBackend,
+        backend: MemoryBackend,
         upstream: SocketAddr,
         tls: Option<ClientTls>,
         operations: &str,

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::backend::Kind;
 use super::client::{Got, Served, keyed};
 use super::stub::{Step, Stub};
+use crate::service::backend::tests::Kind;
 
 const CREATED: &str = "HTTP/1.1 201 Created\r\ncontent-length: 7\r\n\r\n{\"n\":1}";
 

@@ -5,9 +5,9 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use super::API_KEY;
-use super::backend::Kind;
 use super::client::{Got, Served, keyed};
 use super::stub::{Step, Stub};
+use crate::service::backend::tests::Kind;
 
 const LINE: &str = "POST /graphql";
 const PROFILE: &str = "[defaults]\nprofile = 'graphql'\n";

@@ -6,10 +6,10 @@ use bytesize::ByteSize;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::backend::Kind;
 use super::client::{Served, keyed};
 use super::stub::{Step, Stub, TIMEOUT};
 use crate::admission::BodyMemory;
+use crate::service::backend::tests::Kind;
 
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
 const RATE: &str = "rate_limit = { per_second = 1, burst = 3 }\n";

@@ -8,9 +8,9 @@ use serde_json::Value;
 use tokio::sync::Notify;
 
 use super::API_KEY;
-use super::backend::Kind;
 use super::client::{Got, Served, keyed, request};
 use super::stub::{Step, Stub};
+use crate::service::backend::tests::Kind;
 
 const CREATED: &str = "HTTP/1.1 201 Created\r\nlocation: /orders/1\r\ncontent-length: 7\r\n\r\n\
     {\"n\":1}";

@@ -2,9 +2,9 @@
 
 use protocol::internal::record::{Record, State};
 
-use super::backend::Kind;
 use super::client::{Got, Served, keyed};
 use super::stub::{Step, Stub};
+use crate::service::backend::tests::Kind;
 
 fn mode(replay: &str) -> String {
     format!("[[operation]]\nmatch = \"POST /orders\"\nname = \"orders\"\nreplay = \"{replay}\"\n")

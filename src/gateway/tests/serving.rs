@@ -29,7 +29,7 @@ async fn executions_beyond_capacity_are_rejected_and_claim_nothing() {
 async fn a_process_whose_clock_is_not_trusted_claims_nothing() {
     let stub = Stub::responding(CREATED).await;
     let served = Served::new(&stub, "").await;
-    served.backend.lose_clock();
+    served.backend.distrust_clock();
     let got = served.keyed("POST /orders", "k", "{}").await;
     assert_eq!(got.problem(), (503, "shard-unavailable".into()));
     assert!(got.one("retry-after").is_some());

@@ -1,8 +1,8 @@
 //! Tests shadow mode with unresponsive shards.
 
-use super::backend::Kind;
 use super::client::Served;
 use super::stub::Stub;
+use crate::service::backend::tests::Kind;
 
 const SHADOW: &str = "[defaults]\nmode = \"shadow\"\n";
 

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::SubmitError;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::backend::{Fault, Kind, SubmitErrorKind};
 use super::client::{Client, Served, keyed, request};
 use super::stub::{Step, Stub, TIMEOUT};
+use crate::service::backend::tests::{Fault, Kind};
 
 const LINE: &str = "POST /orders";
 const EARLY: &str = "[defaults]\nrespond = 'early'\n";
@@ -54,7 +55,7 @@ async fn early_response_precedes_its_commit_and_shutdown_waits_for_it() {
     assert_eq!(served.keyed(LINE, "k", "{}").await.status(), 201);
     assert!(!served.gateway.drain(Duration::from_millis(10)).await);
     assert!(served.gateway.shared.resources.memory.taken() >= 64 << 10);
-    served.backend.fail(Kind::Complete, Fault::Refused(SubmitErrorKind::NoLeader));
+    served.backend.fail(Kind::Complete, Fault::Refused(SubmitError::NoLeader));
     served.backend.let_go();
     assert!(served.gateway.drain(TIMEOUT).await);
     assert!(served.keyed(LINE, "k", "{}").await.is_replay());
@@ -150,7 +151,7 @@ async fn waiter_whose_retry_fails_is_not_told_that_nothing_ran() {
     let (_stub, served, finish) = running(WAIT, reply(201)).await;
     let mut duplicate = send(&served).await;
     until_waiters(&served, 1).await;
-    served.backend.fail(Kind::Claim, Fault::Refused(SubmitErrorKind::DiskFull));
+    served.backend.fail(Kind::Claim, Fault::Refused(SubmitError::DiskFull));
     finish.notify_one();
     assert_eq!(duplicate.response_to(LINE).await.problem(), (409, "key-in-progress".into()));
 }

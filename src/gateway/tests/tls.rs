@@ -13,9 +13,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use super::backend::Kind;
 use super::client::Served;
 use crate::net::tls::ClientTls;
+use crate::service::backend::tests::Kind;
 
 const CREATED: &[u8] = b"HTTP/1.1 201 Created\r\ncontent-length: 7\r\n\r\n{\"n\":1}";
 

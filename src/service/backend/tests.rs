@@ -3,6 +3,7 @@
 //! A [`Double`] also implements the released traits, so a few tests pass it as a custom backend.
 
 mod current;
+mod faults;
 mod memory;
 mod worker;
 
@@ -19,6 +20,7 @@ use protocol::naming::Qualifier;
 use protocol::{RecordName, ShardPosition, Timestamp};
 
 pub(crate) use self::current::current;
+pub(crate) use self::faults::{Fault, Kind};
 pub(crate) use self::memory::MemoryBackend;
 pub(crate) use self::worker::Worker;
 use super::{ClaimStore, CustomAdmin};

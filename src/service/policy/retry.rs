@@ -1,8 +1,9 @@
 //! Retries requests that raced with a policy change.
 //!
-//! A shard rejects a claim that was built under an outdated policy, or for a former record that has
-//! ended. Nothing was sent upstream, so the request is served again. At worst, an earlier copy of
-//! its own claim holds the key for a few more seconds.
+//! A shard rejects a claim that was built under an outdated policy. A request can also find that
+//! its record has just gone, which it signals with [`ServeAgain`]. Nothing was sent upstream in
+//! either case, so the request is served again. At worst, an earlier copy of its own claim holds
+//! the key for a few more seconds.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tower::ServiceExt;
 
-use crate::problem::Code;
+use crate::problem::{Code, ServeAgain};
 
 /// How long to wait for a policy change to become known. That normally takes under a second.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,10 +31,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Request extension that marks a retry.
 #[derive(Clone, Copy)]
 struct Retry;
-
-/// Response extension that marks a response in which some part is `config-mismatch`.
-#[derive(Clone, Copy)]
-pub(crate) struct Outdated;
 
 /// Whether the request was already served once and counted against its rate limit.
 pub(crate) fn is_retry(extensions: &Extensions) -> bool {
@@ -56,10 +53,10 @@ impl BufferedRequest {
         (self.head, Body::from(self.body))
     }
 
-    /// Retries after `config-mismatch`, which is only given if nothing was executed.
+    /// Retries after [`ServeAgain`] or `config-mismatch`. Both show that nothing was executed.
     pub(crate) fn retry_if_outdated(self, response: Response) -> Handled {
         let marks = response.extensions();
-        match marks.get() == Some(&Code::ConfigMismatch) || marks.get::<Outdated>().is_some() {
+        match marks.get() == Some(&Code::ConfigMismatch) || marks.get::<ServeAgain>().is_some() {
             true => Handled::Retry { request: Box::new(self), fallback: response },
             false => Handled::Respond(response),
         }

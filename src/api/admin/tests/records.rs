@@ -49,9 +49,9 @@ async fn a_dry_run_predicts_the_result_and_submits_nothing() {
         (with(completed(&grant, "A"), "fence", json!(99)), 409),
         (completed(&grant, "A"), 200),
     ] {
-        let submitted = served.backend.submitted();
+        let submitted = served.backend.kinds().len();
         let dry = served.resolve("ops", with(body.clone(), "dry_run", json!(true))).await;
-        assert_eq!((dry.0, served.backend.submitted()), (status, submitted), "{body}");
+        assert_eq!((dry.0, served.backend.kinds().len()), (status, submitted), "{body}");
         let real = served.resolve("ops", body).await;
         assert_eq!((dry.0, &dry.1["detail"]), (real.0, &real.1["detail"]));
     }

@@ -45,7 +45,7 @@ async fn a_claim_whose_body_is_wrong_is_refused_and_says_why() {
         let response = served.send("POST", "/v1/claims", "a", text.to_owned()).await;
         assert_problem(&response, 400, "invalid-request");
     }
-    assert_eq!(served.backend.submitted(), 0, "nothing was claimed");
+    assert_eq!(served.backend.kinds().len(), 0, "nothing was claimed");
 }
 
 #[tokio::test]

@@ -71,7 +71,7 @@ async fn claim_that_was_never_submitted_needs_no_withdrawal() {
     served.backend.refuse(SubmitError::NoLeader);
     assert_eq!(served.claim("1").await.status, 503);
     pause().await;
-    assert_eq!(served.backend.submitted(), 1);
+    assert_eq!(served.backend.kinds().len(), 1);
 }
 
 #[tokio::test]

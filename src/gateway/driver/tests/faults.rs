@@ -1,5 +1,6 @@
 //! Tests executions under upstream and backend failures.
 
+use cluster::SubmitError;
 use protocol::cause::Cause;
 use protocol::internal::command::{Grant, Outcome, Verdict};
 use protocol::internal::lineage::Handover;
@@ -160,7 +161,7 @@ async fn abandoned_claim_leaves_no_grant() {
     let bench = Bench::new(stub.address).with(|operation| operation.answer_within = answer_within);
     bench.backend.fail(Kind::Claim, Fault::ResponseLost);
     for _ in 0..16 {
-        bench.backend.fail(Kind::Claim, Fault::Refused(SubmitErrorKind::Lost));
+        bench.backend.fail(Kind::Claim, Fault::Refused(SubmitError::Lost));
     }
     assert_eq!(bench.send_request("x").await.code(), "shard-unavailable");
     bench.backend.until(Kind::Release, 1).await;
@@ -189,7 +190,7 @@ async fn outcome_that_cannot_be_stored_is_kept_and_stored_later() {
     let answer_within = Millis::new(300);
     let bench = Bench::new(stub.address).with(|operation| operation.answer_within = answer_within);
     for _ in 0..4 {
-        bench.backend.fail(Kind::Complete, Fault::Refused(SubmitErrorKind::Lost));
+        bench.backend.fail(Kind::Complete, Fault::Refused(SubmitError::Lost));
     }
     bench.backend.hold(Kind::Complete);
     let first = bench.send_request("x").await;
@@ -217,7 +218,7 @@ async fn a_claim_that_cannot_be_decided_runs_nothing() {
     let answer_within = Millis::new(200);
     let bench = Bench::new(stub.address).with(|operation| operation.answer_within = answer_within);
     for _ in 0..16 {
-        bench.backend.fail(Kind::Claim, Fault::Refused(SubmitErrorKind::NoLeader));
+        bench.backend.fail(Kind::Claim, Fault::Refused(SubmitError::NoLeader));
     }
     let first = bench.send_request("x").await;
     assert_eq!((first.status.as_u16(), first.code().as_str()), (503, "shard-unavailable"));
@@ -231,8 +232,8 @@ async fn persistently_rejected_claim_fails_at_once_with_the_cause() {
     let stub = Stub::responding(CREATED).await;
     let bench = Bench::new(stub.address);
     for (kind, code, words) in [
-        (SubmitErrorKind::DiskFull, "shard-unavailable", "disk is full"),
-        (SubmitErrorKind::ConfigMismatch, "config-mismatch", "differs from the active cluster"),
+        (SubmitError::DiskFull, "shard-unavailable", "disk is full"),
+        (SubmitError::ConfigMismatch, "config-mismatch", "differs from the active cluster"),
     ] {
         let before = bench.backend.submitted(Kind::Claim);
         bench.backend.fail(Kind::Claim, Fault::Refused(kind));

@@ -1,10 +1,12 @@
-//! A backend with the real state machine, in-memory records and a manual clock.
+//! A backend with the real state machine, in-memory records, injected faults and its own clock.
+
+mod watching;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use cluster::features::FeatureStatus;
+use cluster::features::{BASELINE, FeatureStatus};
 use cluster::internal::RecordLookup;
 use cluster::meta::{Change, MemberState, Meta, Placement, Refusal};
 use cluster::{
@@ -18,7 +20,7 @@ use protocol::{Millis, RecordName, ShardPosition, Timestamp};
 
 use tokio::sync::{Barrier, watch};
 
-use super::{Double, MemoryShard, current};
+use super::{Double, Fault, Kind, MemoryShard, current};
 use crate::service::backend::{self, ClaimStore, Clock, ClusterAdmin, Store};
 
 /// The wall clock's reading when a test begins: 2023-11-14T22:13:20Z.
@@ -29,13 +31,22 @@ const PROPAGATION_DELAY: Duration = Duration::from_millis(20);
 
 /// The in-memory backend. Clones share state.
 #[derive(Clone)]
-pub(crate) struct MemoryBackend(Arc<Mutex<State>>);
+pub(crate) struct MemoryBackend {
+    state: Arc<Mutex<State>>,
+    /// When its clock began to run. Otherwise, only [`Self::advance`] moves it.
+    started: Option<Instant>,
+    /// The kinds of commands that are blocked.
+    held: watch::Sender<Vec<Kind>>,
+    /// Changes when a command arrives, and when it is decided.
+    progress: watch::Sender<()>,
+}
 
 struct State {
     shard: MemoryShard,
     now: Timestamp,
-    submitted: usize,
-    faults: VecDeque<Fault>,
+    log: Vec<Kind>,
+    /// Each applies once, to a command of its kind, or of any kind.
+    faults: VecDeque<(Option<Kind>, Fault)>,
     clock_trusted: bool,
     reads_fail: bool,
     pause: Option<Arc<Barrier>>,
@@ -48,18 +59,12 @@ struct State {
     changes: Vec<(u64, Change)>,
 }
 
-/// A fault to inject into the next submission.
-enum Fault {
-    Refused(SubmitError),
-    ResponseLost,
-}
-
 impl Default for MemoryBackend {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(State {
+        let state = State {
             shard: MemoryShard::default(),
             now: START,
-            submitted: 0,
+            log: Vec::new(),
             faults: VecDeque::new(),
             clock_trusted: true,
             reads_fail: false,
@@ -68,71 +73,115 @@ impl Default for MemoryBackend {
             metadata: None,
             known: watch::Sender::default(),
             changes: Vec::new(),
-        })))
+        };
+        Self {
+            state: Arc::new(Mutex::new(state)),
+            started: None,
+            held: watch::Sender::default(),
+            progress: watch::Sender::default(),
+        }
     }
 }
 
 impl MemoryBackend {
+    /// A backend whose clock follows real time, as the timers of a gateway do.
+    pub(crate) fn running() -> Self {
+        Self { started: Some(Instant::now()), ..Self::default() }
+    }
+
+    /// Like [`Self::running`], for a gateway that reaches it only through the released traits.
+    pub(crate) fn released() -> Self {
+        let backend = Self::running();
+        backend.set_feature_version(BASELINE);
+        backend
+    }
+
+    pub(crate) fn is_released(&self) -> bool {
+        self.state().shard.feature_version == BASELINE
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
     pub(crate) fn store(&self) -> Store {
         current(self)
     }
 
     pub(crate) fn advance(&self, span: Millis) {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.state();
         state.now = state.now.plus(span);
     }
 
     pub(crate) fn set_feature_version(&self, version: u16) {
-        self.0.lock().unwrap().shard.feature_version = version;
+        self.state().shard.feature_version = version;
     }
 
     /// Sets the committed metadata and this process's possibly stale copy.
     pub(crate) fn tell(&self, metadata: Meta, known: Meta) {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.state();
         state.metadata = Some(metadata);
         state.known.send_replace(Arc::new(known));
     }
 
     /// Metadata changes with their base versions.
     pub(crate) fn changes(&self) -> Vec<(u64, Change)> {
-        self.0.lock().unwrap().changes.clone()
+        self.state().changes.clone()
     }
 
-    pub(crate) fn submitted(&self) -> usize {
-        self.0.lock().unwrap().submitted
+    /// Applies a command as if another process had submitted it.
+    pub(crate) fn decide(&self, command: Command) -> CommandOutput {
+        let at = self.wall();
+        self.state().shard.apply(command, None, at)
+    }
+
+    /// Queues a fault for one submission of this kind.
+    pub(crate) fn fail(&self, kind: Kind, fault: Fault) {
+        self.state().faults.push_back((Some(kind), fault));
+    }
+
+    /// Blocks submissions of this kind until [`Self::let_go`].
+    pub(crate) fn hold(&self, kind: Kind) {
+        self.held.send_modify(|held| held.push(kind));
+    }
+
+    /// Unblocks all submissions.
+    pub(crate) fn let_go(&self) {
+        self.held.send_modify(Vec::clear);
     }
 
     /// Commits the next command but drops its response.
     pub(crate) fn lose_response(&self) {
-        self.0.lock().unwrap().faults.push_back(Fault::ResponseLost);
+        self.state().faults.push_back((None, Fault::ResponseLost));
     }
 
     /// Fails the next command without committing it.
     pub(crate) fn refuse(&self, error: SubmitError) {
-        self.0.lock().unwrap().faults.push_back(Fault::Refused(error));
+        self.state().faults.push_back((None, Fault::Refused(error)));
     }
 
     /// The next command waits at the barrier twice: when it arrives, and before it applies.
     pub(crate) fn pause_command(&self) -> Arc<Barrier> {
-        Arc::clone(self.0.lock().unwrap().pause.insert(Arc::new(Barrier::new(2))))
+        Arc::clone(self.state().pause.insert(Arc::new(Barrier::new(2))))
     }
 
     pub(crate) fn fail_reads(&self) {
-        self.0.lock().unwrap().reads_fail = true;
+        self.state().reads_fail = true;
     }
 
     pub(crate) fn distrust_clock(&self) {
-        self.0.lock().unwrap().clock_trusted = false;
+        self.state().clock_trusted = false;
     }
 
     pub(crate) fn forget_index(&self) {
-        self.0.lock().unwrap().index_forgotten = true;
+        self.state().index_forgotten = true;
     }
 }
 
 impl Clock for MemoryBackend {
     fn wall(&self) -> Timestamp {
-        self.0.lock().unwrap().now
+        let elapsed = self.started.map(|started| started.elapsed()).unwrap_or_default();
+        self.state().now.plus(Millis::new(elapsed.as_millis().try_into().unwrap()))
     }
 
     fn boot(&self) -> Duration {
@@ -142,7 +191,7 @@ impl Clock for MemoryBackend {
 
 impl Double for MemoryBackend {
     fn with_shard<T>(&self, work: impl FnOnce(&mut MemoryShard) -> T) -> T {
-        work(&mut self.0.lock().unwrap().shard)
+        work(&mut self.state().shard)
     }
 
     async fn commit(
@@ -151,27 +200,46 @@ impl Double for MemoryBackend {
         qualifier: Option<Qualifier>,
         _: Instant,
     ) -> Result<CommandOutput, SubmitError> {
-        let pause = self.0.lock().unwrap().pause.take();
+        let kind = Kind::of(&command);
+        self.state().log.push(kind);
+        self.progress.send_replace(());
+
+        self.held.subscribe().wait_for(|held| !held.contains(&kind)).await.map(drop).unwrap();
+        let pause = self.state().pause.take();
         if let Some(barrier) = pause {
             barrier.wait().await;
             barrier.wait().await;
         }
-        let mut state = self.0.lock().unwrap();
-        state.submitted += 1;
-        let fault = state.faults.pop_front();
-        if let Some(Fault::Refused(error)) = fault {
-            return Err(error);
-        }
-        let at = state.now;
-        let output = state.shard.apply(command, qualifier, at);
-        if fault.is_some() { Err(SubmitError::Lost) } else { Ok(output) }
+
+        let at = self.wall();
+        let mut state = self.state();
+        let position = state.faults.iter().position(|(of, _)| of.is_none_or(|of| of == kind));
+        let decided = match position.and_then(|position| state.faults.remove(position)) {
+            Some((_, Fault::Refused(error))) => Err(error),
+            Some((_, Fault::ResponseLost)) => {
+                state.shard.apply(command, qualifier, at);
+                Err(SubmitError::Lost)
+            }
+            None => Ok(state.shard.apply(command, qualifier, at)),
+        };
+        self.progress.send_replace(());
+        decided
     }
 
     fn look_up(&self, name: &RecordName) -> Result<RecordLookup, SubmitError> {
-        let state = self.0.lock().unwrap();
-        (!state.reads_fail)
-            .then(|| state.shard.look_up(name, state.now))
-            .ok_or(SubmitError::NoLeader)
+        let now = self.wall();
+        let mut state = self.state();
+        if state.reads_fail {
+            return Err(SubmitError::NoLeader);
+        }
+
+        // A read goes through the log, whose time must keep up with a clock that runs.
+        let shard = &mut state.shard;
+        if self.started.is_some() {
+            shard.index += 1;
+            shard.machine.time = shard.machine.time.max(now);
+        }
+        Ok(shard.look_up(name, now))
     }
 
     fn admin(&self) -> Option<&dyn backend::CustomAdmin> {
@@ -209,9 +277,10 @@ impl ClaimStore for MemoryBackend {
     }
 
     fn seen(&self, _: &RecordName) -> Result<ShardPosition, SubmitError> {
-        let state = self.0.lock().unwrap();
+        let now = self.wall();
+        let state = self.state();
         let index = if state.index_forgotten { 0 } else { state.shard.index };
-        let position = ShardPosition { index, ..state.shard.position(state.now) };
+        let position = ShardPosition { index, ..state.shard.position(now) };
         state.clock_trusted.then_some(position).ok_or(SubmitError::ClockNotTrusted)
     }
 
@@ -220,7 +289,11 @@ impl ClaimStore for MemoryBackend {
     }
 
     fn stores_details(&self) -> bool {
-        true
+        !self.is_released()
+    }
+
+    async fn credential_key(&self) -> Result<[u8; 32], crate::problem::Problem> {
+        Ok([9; 32])
     }
 }
 
@@ -239,7 +312,7 @@ impl ClusterAdmin for MemoryBackend {
     }
 
     fn readiness(&self) -> Readiness {
-        match self.0.lock().unwrap().clock_trusted {
+        match self.state().clock_trusted {
             true => Readiness::Ready,
             false => Readiness::NotReady("the clock is not trusted".to_owned()),
         }
@@ -278,7 +351,7 @@ impl ClusterAdmin for MemoryBackend {
     }
 
     async fn digest(&self, shard: ShardId) -> Result<Option<ShardDigest>, SubmitError> {
-        let inner = self.0.lock().unwrap();
+        let inner = self.state();
         if !inner.clock_trusted {
             return Err(SubmitError::Stopping);
         }
@@ -306,7 +379,7 @@ impl ClusterAdmin for MemoryBackend {
     }
 
     fn meta(&self) -> watch::Receiver<Arc<Meta>> {
-        self.0.lock().unwrap().known.subscribe()
+        self.state().known.subscribe()
     }
 
     /// Records the change. The latest metadata propagates after a delay, even on rejection.
@@ -316,7 +389,7 @@ impl ClusterAdmin for MemoryBackend {
         change: Change,
         _: Instant,
     ) -> Result<Result<u64, Refusal>, SubmitError> {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.state();
         let metadata = state.metadata.clone().ok_or(SubmitError::NoLeader)?;
         if base != metadata.version {
             let version = metadata.version;
