@@ -206,7 +206,8 @@ impl Client {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, BoxError>>,
     {
-        let outcomes = self.batch(operation, items, Into::into, work).await;
+        let batch = self.batch(operation, items, Into::into, work);
+        let outcomes = self.protocol.in_flight.track_batch(batch).await;
         outcomes.into_iter().map(|outcome| outcome.map(|it| it.value)).collect()
     }
 
@@ -222,7 +223,8 @@ impl Client {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, BoxError>>,
     {
-        self.batch(operation, items, |key| key.to_string(), work).await
+        let batch = self.batch(operation, items, |key| key.to_string(), work);
+        self.protocol.in_flight.track_batch(batch).await
     }
 
     async fn batch<K, P, T, F>(

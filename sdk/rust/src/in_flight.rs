@@ -9,6 +9,8 @@ use crate::recovery::lock;
 tokio::task_local! {
     /// The receiver of the run or the request that is being polled.
     static OWN: Mutex<Option<watch::Receiver<()>>>;
+    /// The receiver of the batch that is being polled.
+    static BATCH: Mutex<Option<watch::Receiver<()>>>;
 }
 
 /// Has a receiver for each run or request. Clones count together.
@@ -35,15 +37,23 @@ impl InFlight {
         OWN.scope(Mutex::new(Some(receiver)), future)
     }
 
+    /// Counts a whole batch, whose later items begin only when the earlier ones have ended.
+    pub(crate) async fn track_batch<F: Future>(&self, batch: F) -> F::Output {
+        let receiver = lock(&self.0).current.subscribe();
+        BATCH.scope(Mutex::new(Some(receiver)), batch).await
+    }
+
     /// Waits for all that have begun, apart from the caller's own, which cannot end meanwhile.
     pub(crate) async fn others_ended(&self) {
         let begun = self.seal();
         let is_ours = |receiver: &mut watch::Receiver<()>| {
             begun.iter().any(|channel| receiver.same_channel(&channel.subscribe()))
         };
-        let _outside_any_run = OWN.try_with(|own| {
-            lock(own).take_if(is_ours);
-        });
+        for caller in [&OWN, &BATCH] {
+            let _outside_any_run = caller.try_with(|own| {
+                lock(own).take_if(is_ours);
+            });
+        }
 
         for channel in &begun {
             channel.closed().await;

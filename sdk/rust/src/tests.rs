@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::routing::post;
@@ -149,6 +150,24 @@ async fn each_close_waits_only_for_earlier_work() {
 }
 
 #[tokio::test]
+async fn close_waits_for_the_later_items_of_a_batch() {
+    let client = Client::in_memory().request_timeout(Duration::from_secs(3600));
+    let (begun, ended) = (Notify::new(), AtomicUsize::new(0));
+    let work = async |_, _| {
+        begun.notify_one();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        Ok(ended.fetch_add(1, Ordering::Relaxed))
+    };
+    let batch = client.run_batch("jobs", (0..300).map(|it| (it.to_string(), it)), work);
+    let close = async {
+        begun.notified().await;
+        client.close().await;
+        ended.load(Ordering::Relaxed)
+    };
+    assert_eq!(tokio::join!(batch, close).1, 300);
+}
+
+#[tokio::test]
 async fn close_inside_the_work_does_not_wait_for_that_work() {
     let client = Client::in_memory().request_timeout(Duration::from_secs(3600));
     let work = async |_| {
@@ -157,6 +176,10 @@ async fn close_inside_the_work_does_not_wait_for_that_work() {
     };
     let run = tokio::time::timeout(Duration::from_secs(60), client.run("jobs", "k", 1, work));
     assert_eq!(run.await.unwrap().unwrap(), 7);
+
+    let batch = client.run_batch("jobs", [("item", 1)], |grant, _| work(grant));
+    let results = tokio::time::timeout(Duration::from_secs(60), batch).await.unwrap();
+    assert!(matches!(results[..], [Ok(7)]));
 }
 
 /// The README releases a key only before the call, so a refusal after a payment keeps it.
