@@ -53,7 +53,7 @@ mod trusted_header;
 /// Maximum API key length. Longer values are not hashed.
 const KEY_BYTES_MAX: usize = 512;
 
-/// The longest token that is verified even if passthrough or forward auth could take the request.
+/// The longest token that is verified under a policy with passthrough or forward auth.
 const SHORT_TOKEN_BYTES_MAX: usize = 8 * 1024;
 
 /// The policy's tenants and their credentials.
@@ -293,7 +293,7 @@ impl Tenants {
         }
         let Some(secret) = self.secret(headers) else { return Ok(None) };
         match api_key(&secret) {
-            None if self.delegates_long_token(headers, &secret) => Ok(None),
+            None if self.delegates_long_token(&secret) => Ok(None),
             None if headers.contains_key(AUTHORIZATION) => self.token(&secret, now).await,
             caller => Ok(caller),
         }
@@ -313,8 +313,14 @@ impl Tenants {
         if !self.shared.options.delegates() {
             return self.unknown_credential(headers);
         }
-        unauthenticated("the request has no credential that the idempotency policy lists")
-            .caused_by(NO_CREDENTIAL)
+        let has_long_token = bearer(headers).is_ok_and(|it| self.delegates_long_token(it));
+        let detail = if has_long_token && self.shared.tokens.is_some() {
+            "a token of over 8 KiB is left to passthrough or forward auth, and the idempotency \
+             policy does not list its header there"
+        } else {
+            "the request has no credential that the idempotency policy lists"
+        };
+        unauthenticated(detail).caused_by(NO_CREDENTIAL)
     }
 
     /// Explains why no method recognized the request's credential.

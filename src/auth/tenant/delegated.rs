@@ -24,16 +24,13 @@ impl Tenants {
         Credentials::find(headers, sources).filter(|it| !(it.are_only_pieces() && may_be_guest()))
     }
 
-    /// Whether the request has a long token, and is left to passthrough or forward auth.
+    /// Whether `token` is long, and is therefore left to passthrough or forward auth.
     ///
     /// Releases up to 0.11.0 verified no such token, so its caller's live keys are named after the
-    /// delegate. They would run again under the token's subject.
-    pub(super) fn delegates_long_token(&self, headers: &HeaderMap, token: &[u8]) -> bool {
-        let options = &self.shared.options;
-        let forward = options.forward.as_ref().map(|forward| &forward.from);
-        let sources = forward.or(options.passthrough.as_ref().map(|passthrough| &passthrough.from));
-        token.len() > SHORT_TOKEN_BYTES_MAX
-            && sources.is_some_and(|sources| Credentials::find(headers, sources).is_some())
+    /// delegate. They would run again under the token's subject. The request's other headers do
+    /// not matter, or a retry that has gained a cookie would change its tenant.
+    pub(super) fn delegates_long_token(&self, token: &[u8]) -> bool {
+        token.len() > SHORT_TOKEN_BYTES_MAX && self.shared.options.delegates()
     }
 
     pub(super) fn has_credential_header(&self, headers: &HeaderMap) -> bool {

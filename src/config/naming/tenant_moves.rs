@@ -62,7 +62,10 @@ enum Kind<'a> {
 struct Compared<'a> {
     tenant: TenantSource<'a>,
     is_proxy: bool,
+    is_token: bool,
     is_delegate: bool,
+    /// Whether it is a delegate, and the other policy has none. Only that one verifies long tokens.
+    takes_long_tokens: bool,
     /// Whether the other policy lacks it.
     is_changed: bool,
     /// Whether the other policy also lacks a method that [stands in](Kind::stands_in_for) for it.
@@ -162,14 +165,12 @@ impl<'a> PolicyChange<'a> {
 }
 
 impl Kind<'_> {
-    /// Whether the callers of `other` need no API key in its place. Such a key is sent in a header,
-    /// so a delegate's cookies do not matter.
+    /// Whether it reads every credential that `other` does, so that no caller needs an API key.
     fn stands_in_for(self, other: Self) -> bool {
         match (self, other) {
-            (Self::Delegate(own), Self::Delegate(sources)) => sources
-                .iter()
-                .filter(|source| matches!(source, CredentialSource::Header(_)))
-                .all(|header| own.contains(header)),
+            (Self::Delegate(own), Self::Delegate(sources)) => {
+                sources.iter().all(|source| own.contains(source))
+            }
             (Self::Proxy, Self::Proxy) | (Self::Token(_), Self::Token(_)) => true,
             _ => false,
         }
@@ -179,7 +180,8 @@ impl Kind<'_> {
 impl Compared<'_> {
     /// Whether adding or removing this method moves callers between it and `other`.
     fn trades_with(&self, other: &Self) -> bool {
-        self.is_changed && (self.is_proxy || other.is_changed || other.is_delegate)
+        (self.is_changed && (self.is_proxy || other.is_changed || other.is_delegate))
+            || (self.takes_long_tokens && other.is_token)
     }
 }
 
@@ -217,7 +219,10 @@ fn compare<'a>(policy: &'a Policy, other: &'a Policy) -> Vec<Compared<'a>> {
     let compared = methods(policy).into_iter().map(|method| Compared {
         tenant: method.tenant,
         is_proxy: method.kind == Kind::Proxy,
+        is_token: matches!(method.kind, Kind::Token(_)),
         is_delegate: matches!(method.kind, Kind::Delegate(_)),
+        takes_long_tokens: matches!(method.kind, Kind::Delegate(_))
+            && !other.auth_options.delegates(),
         is_changed: !others.contains(&method),
         is_withdrawn: !others.iter().any(|other| other.kind.stands_in_for(method.kind)),
     });

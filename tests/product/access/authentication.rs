@@ -192,8 +192,9 @@ fn integer_claims_many_groups_and_each_listed_audience_name_the_same_caller() {
 }
 
 #[test]
-fn long_token_stays_with_passthrough_if_that_reads_its_header() {
-    for (from, is_delegated) in [("header:Authorization", true), ("cookie:session", false)] {
+fn long_token_stays_with_passthrough() {
+    // If the token alone were verified, a retry that has gained the cookie would run again.
+    for (from, status) in [("header:Authorization", 201), ("cookie:session", 401)] {
         run(async {
             let upstream = Upstream::start().await;
             let passthrough = format!(
@@ -203,7 +204,8 @@ fn long_token_stays_with_passthrough_if_that_reads_its_header() {
             assert_eq!(order_with(&cluster, json!({})).await.status, 201);
 
             let response = order_with(&cluster, groups(200)).await;
-            assert_eq!((response.status.as_u16(), response.is_replay()), (201, !is_delegated));
+            assert_eq!((response.status.as_u16(), response.is_replay()), (status, false));
+            assert_eq!(response.text().contains("over 8 KiB"), status == 401);
         });
     }
 }

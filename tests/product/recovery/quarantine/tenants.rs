@@ -167,7 +167,47 @@ fn open_tenant_replaces_its_api_key_although_from_has_gained_a_cookie_since_the_
         // Without the header in `from`, a new key may be the credential of a former caller.
         let retry = async || settled(&cluster, &paid).await;
         assert_refused(&cluster, &upstream, &rules("ann", "'cookie:session'"), retry).await;
+        // Nor can the callers of a cookie that is dropped be given a new key.
+        assert_refused(&cluster, &upstream, &rules("cyd", before), retry).await;
     });
+}
+
+#[test]
+fn long_tokens_of_a_closed_tenant_do_not_move_when_passthrough_comes_or_goes() {
+    for (had_passthrough, opened) in [(true, "users"), (false, "shop")] {
+        run(async {
+            let upstream = Upstream::start().await;
+            let keys = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&keys, json!({ "keys": [Key::rsa().jwk("1")] }).to_string()).unwrap();
+            let rules = |has_passthrough: bool| {
+                let jwt = format!(
+                    "[auth.jwt]\nissuer = 'https://id'\naudience = 'api'\ntenant = 'users'\n\
+                     jwks_file = '{}'\n",
+                    keys.path().display()
+                );
+                let delegate = if has_passthrough { passthrough("shop") } else { String::new() };
+                with_keys(&[("shop", &["shop"])], &(jwt + &delegate))
+            };
+            let claims = json!({
+                "iss": "https://id", "aud": "api", "sub": "ann", "exp": u32::MAX,
+                "groups": "g".repeat(8192),
+            });
+            let token = format!("Bearer {}", Key::rsa().sign(Some("1"), &claims));
+            let pay = async |cluster: &Cluster| {
+                let headers = [("authorization", &*token), ("idempotency-key", "paid")];
+                send(cluster.gateway(0), Method::POST, "/orders", &headers, "{}").await.unwrap()
+            };
+            let lose = async |cluster: &Cluster| {
+                until("the payment has run", async || pay(cluster).await.status == 201).await;
+            };
+            let old = rules(had_passthrough);
+            let (cluster, _) = restored_after([old.clone(), old], &upstream, lose).await;
+
+            open(&cluster, opened).await;
+            let changed = rules(!had_passthrough);
+            assert_refused(&cluster, &upstream, &changed, async || pay(&cluster).await).await;
+        });
+    }
 }
 
 #[test]
