@@ -11,6 +11,7 @@ use std::convert::Infallible;
 use std::sync::OnceLock;
 
 use futures_util::FutureExt;
+use http::header::TRANSFER_ENCODING;
 use http::request::Parts;
 use http::{Extensions, HeaderMap, HeaderName, Request, Response};
 use hyper::service::service_fn;
@@ -56,10 +57,11 @@ impl HeaderCase {
     pub(crate) fn names(&self, headers: &HeaderMap) -> Vec<String> {
         let head = self.encode(headers).unwrap_or_default();
         let lines = head.split(|byte| *byte == b'\n').skip(1);
-        let mut sent = lines.map(|line| line.split(|byte| *byte == b':').next().unwrap_or(line));
+        let sent = lines.map(|line| line.split(|byte| *byte == b':').next().unwrap_or(line));
+        let mut sent = sent.peekable();
 
         let spell = |(name, _): (&HeaderName, _)| {
-            let spelled = sent.next().filter(|it| it.eq_ignore_ascii_case(name.as_ref()));
+            let spelled = sent.next_if(|it| it.eq_ignore_ascii_case(name.as_ref()));
             String::from_utf8_lossy(spelled.unwrap_or(name.as_ref())).into_owned()
         };
         headers.iter().map(spell).collect()
@@ -81,7 +83,10 @@ impl HeaderCase {
 
     fn encode(&self, headers: &HeaderMap) -> Option<Vec<u8>> {
         let mut request = Request::new(String::new());
-        request.headers_mut().clone_from(headers);
+        // The encoder would remove this header from an empty request, and so reorder the others.
+        for (name, value) in headers.iter().filter(|(name, _)| *name != TRANSFER_ENCODING) {
+            request.headers_mut().append(name, value.clone());
+        }
         self.clone().apply(&mut request);
 
         let (socket, mut peer) = duplex(BUFFER_BYTES);
@@ -134,6 +139,12 @@ mod tests {
         let many = Vec::from_iter((0..1024).map(|number| format!("X-Header-{number:050}")));
         let sent = headers(&Vec::from_iter(many.iter().map(String::as_str)));
         assert_eq!(HeaderCase::from_names(&many).names(&sent), many);
+    }
+
+    #[test]
+    fn names_after_transfer_encoding_keep_their_spelling() {
+        let names = ["Host", "transfer-encoding", "Accept", "X-Dry-Run"];
+        assert_eq!(HeaderCase::from_names(names).names(&headers(&names)), names);
     }
 
     #[test]
