@@ -27,7 +27,7 @@ impl ProcessFileArgs {
         }
         let from_variable = || Some(variable(data_dir::VARIABLE)?.to_str()?.trim().into());
         let Some(dir) = self.data_dir.clone().or_else(from_variable) else {
-            return Err(CliError::Message("pass --config FILE or --data-dir DIR".to_owned()));
+            return Err(CliError::Usage("pass --config FILE or --data-dir DIR"));
         };
 
         let file = dir.join(PROCESS_FILE);

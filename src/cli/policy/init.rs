@@ -13,7 +13,7 @@ use crate::cli::ownership::quoted;
 use crate::cli::{CliError, print_warnings};
 use crate::config::Policy;
 
-const CALLERS: &str = r#"# Your API authenticates its callers. oncegate only compares their credentials.
+const CALLERS: &str = r#"# Your API authenticates callers. oncegate only compares credentials.
 [auth.passthrough]
 # A name for all callers of this API. They share one set of keys, so keys must be random.
 tenant = "app"

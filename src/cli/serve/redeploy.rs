@@ -26,7 +26,7 @@ const AUTHOR: &str = "redeploy";
 const TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// How often a node that awaits a restore says so.
+/// How often a node that awaits a restore, or its edited policy, says so.
 const HOLD_NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The most settings that an error names.
@@ -74,12 +74,17 @@ impl Deployment {
         let is_edited = |wanted: &&str| !difference(&self.previous, wanted).is_empty();
         let Some(wanted) = self.wanted.as_deref().filter(is_edited) else { return Ok(()) };
         let deadline = Instant::now() + TIMEOUT;
+        let mut notice_at = Instant::now() + HOLD_NOTICE_INTERVAL;
         let mut is_at_limit = false;
         let reason = loop {
             match self.attempt(client, wanted, context, deadline).await {
                 Ok(None) => return self.dir.write(DEPLOYED, wanted),
                 Ok(Some(refusal)) => break refusal,
                 Err(error) if error.is_transient() && Instant::now() < deadline => {
+                    if Instant::now() >= notice_at {
+                        tracing::warn!("the gateway waits to apply the edited --policy: {error}");
+                        notice_at = Instant::now() + HOLD_NOTICE_INTERVAL;
+                    }
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 Err(error) => {

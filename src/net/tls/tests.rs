@@ -88,7 +88,8 @@ fn error_names_the_mistake_in_a_file() {
     let read = |file: &PathBuf| fs::read_to_string(file).unwrap();
     let ca = read(&authority.ca_file());
     let legacy_encryption = "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n";
-    let edits: [(bool, &dyn Fn(String) -> String, &str); 5] = [
+    type Edit<'a> = &'a dyn Fn(String) -> String;
+    let edits: [(bool, Edit<'_>, &str); 5] = [
         (true, &|key| key.replace("PRIVATE", "ENCRYPTED PRIVATE"), "key: the key has a passphrase"),
         (true, &|key| key.replacen("KEY-----\n", legacy_encryption, 1), "has a passphrase"),
         (true, &|key| key.replace('\n', "\\n"), "the two characters \\n"),

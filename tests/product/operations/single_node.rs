@@ -243,6 +243,7 @@ fn backup_and_restore_find_the_node_by_its_data_directory() {
         assert_eq!(order.deliver(lost.gateway).await.status, 201);
         let mistyped = host.output("cluster backup copy --data-dir volumes").await;
         assert!(String::from_utf8_lossy(&mistyped.stderr).contains("has not run in volumes"));
+        assert_eq!(host.output("cluster backup copy").await.status.code(), Some(2));
         host.cli("cluster backup copy --data-dir volume").await;
         drop(lost);
         fs::remove_dir_all(host.path("volume")).unwrap();
