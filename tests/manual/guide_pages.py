@@ -10,6 +10,7 @@ from pages import DOCS, Block, blocks_of
 REHEARSAL = "**In a rehearsal,**"
 REAL_HOSTS = "**On real hosts,**"
 
+AWAIT_LINKS = "while oncegate cluster status | grep -q 'BROKEN LINK'; do sleep 0.2; done"
 AWAIT_BALANCER = "until curl -fs $GATEWAY/.well-known/oncegate/readyz; do sleep 0.2; done"
 AWAIT_GRACE_PERIOD = """\
 end=$(oncegate records get $KEY --json | jq -r .releasable_at)
@@ -23,6 +24,7 @@ SHORTEN_GRACE_PERIOD = (
 BY_HAND = {
     "start/deploy.md": {
         "oncegate cluster init": SHORTEN_GRACE_PERIOD,
+        "oncegate cluster status": AWAIT_LINKS,
         "pay $FIRST_KEY": AWAIT_BALANCER,
     },
     "start/restore.md": {
