@@ -51,8 +51,9 @@ const HEAD_BYTES_READ: u32 = 4 * HEAD_BYTES_MAX as u32;
 /// Keepalive interval. Pings also detect clients that stall inside a header block.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Keepalive timeout.
-const PING_WAIT: Duration = Duration::from_secs(10);
+/// Keepalive timeout. A ping waits behind the responses in the client's receive buffer, which grows
+/// to 6 MiB on Linux. A client that reads 32 kB/s needs 197 s for those.
+const PING_WAIT: Duration = Duration::from_secs(220);
 
 /// Serves one connection. On shutdown, closes it after the in-flight requests.
 pub(super) async fn serve(

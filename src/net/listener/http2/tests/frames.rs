@@ -79,6 +79,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
         self.0.write_all(bytes).await.unwrap();
     }
 
+    /// Whether the server still reads.
+    pub(super) async fn is_open(&mut self) -> bool {
+        self.0.write_all(&frame(SETTINGS, 0, 0, &[])).await.is_ok()
+    }
+
     pub(super) async fn next(&mut self) -> Frame {
         loop {
             let mut head = [0; 9];

@@ -116,6 +116,20 @@ async fn slow_reader_gets_the_whole_response() {
     assert_eq!((taken, served.memory.taken()), (LARGE, 0));
 }
 
+/// A slow reader reaches the ping only after the responses in its receive buffer.
+#[tokio::test(start_paused = true)]
+async fn late_answer_to_a_ping_keeps_the_connection_and_none_ends_it() {
+    for (silence, is_kept) in [(200, true), (250, false)] {
+        let served = serve_for_test(TIMEOUT).await;
+        let mut frames = with_window(&served, 1000).await;
+        frames.send(&head(1, &get("/wait"))).await;
+        served.reached.notified().await;
+
+        sleep(Duration::from_secs(silence)).await;
+        assert_eq!(frames.is_open().await, is_kept, "after {silence} s");
+    }
+}
+
 /// Many clients treat a reset as a failure even after they receive the response.
 #[tokio::test(start_paused = true)]
 async fn unread_request_body_causes_no_reset() {
