@@ -23,7 +23,7 @@ pub(super) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, 
         |error| TlsError::Unreadable { file: file.to_owned(), what: "certificates", error };
     let text = read(file).map_err(unreadable)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    match (found, escaped_line_breaks(&text)) {
+    match (found.map_err(without_contents), escaped_line_breaks(&text)) {
         (Ok(found), _) if !found.is_empty() => Ok(found),
         (_, Some(cause)) | (Err(cause), None) => Err(unreadable(cause)),
         (Ok(_), None) => Err(TlsError::Empty(file.to_owned())),
@@ -36,6 +36,7 @@ pub(super) fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, TlsErro
         |error| TlsError::Unreadable { file: file.to_owned(), what: "private key", error };
     let text = read(file).map_err(unreadable)?;
     PrivateKeyDer::from_pem_slice(&text)
+        .map_err(without_contents)
         .map_err(|error| passphrase(&text).or_else(|| escaped_line_breaks(&text)).unwrap_or(error))
         .map_err(unreadable)
 }
@@ -104,6 +105,19 @@ fn passphrase(text: &[u8]) -> Option<pem::Error> {
 fn escaped_line_breaks(text: &[u8]) -> Option<pem::Error> {
     memmem::find(text, br"\n-----END ")
         .map(|_| mistake(r"it has the two characters \n where its line breaks should be"))
+}
+
+/// The library's errors quote a line, which is the whole key if the line breaks have been lost.
+fn without_contents(error: pem::Error) -> pem::Error {
+    match error {
+        pem::Error::MissingSectionEnd { .. } => {
+            mistake("a section has no END line. The file is cut off, or has lost its line breaks")
+        }
+        pem::Error::IllegalSectionStart { .. } => {
+            mistake("a BEGIN line has further text. The file may have lost its line breaks")
+        }
+        error => error,
+    }
 }
 
 /// [`TlsError`] is public and exhaustive, so a cause travels as the text of an I/O error.

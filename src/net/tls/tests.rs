@@ -89,7 +89,10 @@ fn error_names_the_mistake_in_a_file() {
     let ca = read(&authority.ca_file());
     let legacy_encryption = "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n";
     type Edit<'a> = &'a dyn Fn(String) -> String;
-    let edits: [(bool, Edit<'_>, &str); 5] = [
+    let edits: [(bool, Edit<'_>, &str); 8] = [
+        (true, &|key| key.replace('\n', " "), "lost its line breaks"),
+        (true, &|key| key.replacen("-----\n", "-----", 1), "lost its line breaks"),
+        (false, &|leaf| leaf[..200].to_owned(), "cut off"),
         (true, &|key| key.replace("PRIVATE", "ENCRYPTED PRIVATE"), "key: the key has a passphrase"),
         (true, &|key| key.replacen("KEY-----\n", legacy_encryption, 1), "has a passphrase"),
         (true, &|key| key.replace('\n', "\\n"), "the two characters \\n"),
