@@ -190,7 +190,12 @@ async function protect(
     : claim(message, run));
   if (decision === "executed") return timeouts.ignoreSecondResponse();
   if (isOvertaken(exchange)) return giveUp(exchange);
-  if (decision.state === "respond") return respond(res, decision.response);
+  if (decision.state === "respond") {
+    // An earlier middleware's answer stands for the replay, and a second head would throw.
+    if (!exchange.wasAnswered) respond(res, decision.response);
+    else if (!res.writableEnded) res.destroy();
+    return;
+  }
   if (!exchange.wasAnswered) setHeaders(res, decision.headers);
   timeouts.markFailuresAsUnknown();
   proceed(req, res, next, decision.journal);

@@ -204,19 +204,20 @@ for (const [method, path, hasKey] of [
 
 test("an answered request runs once for its key", { timeout: 20_000 }, async (context) => {
   let runs = 0;
-  const [handled, refused] = [gate(), gate()];
-  const app = newApp().use(express.json(), acknowledge, guard(), (_, res) => {
+  const [client, errors] = [clientWith(), [] as unknown[]];
+  const app = newApp().use(express.json(), acknowledge, guard(client), (_, res) => {
     runs++;
     void setImmediate(() => res.end());
-    handled.open();
   });
   // eslint-disable-next-line @typescript-eslint/no-unused-vars -- Express counts the parameters
-  app.use(((_error, _req, _res, _next) => refused.open()) as ErrorRequestHandler);
+  app.use(((error, _req, _res, _next) => void errors.push(error)) as ErrorRequestHandler);
   const send = await serve(context, app);
 
-  await Promise.all([send(), handled.opened]);
-  await Promise.all([send(), refused.opened]);
-  assert.equal(runs, 1);
+  for (let delivery = 0; delivery < 2; delivery++) {
+    await send();
+    await client.close();
+  }
+  assert.deepEqual([runs, errors], [1, []]);
 });
 
 test("an earlier 503 leaves the key to the retry", { timeout: 20_000 }, async (context) => {
