@@ -148,10 +148,14 @@ fn quarantine_notice(quarantine: &QuarantineView<'_>) -> String {
         None => format!("every {name}"),
         Some(value) => format!("{name} {}", super::quarantine::label(value)),
     };
-    // An operation that has closed again can have a second ending.
+    // A policy change can close an operation again, which voids its ending and allows a second one.
     let mut listed = BTreeSet::new();
     for scope in quarantine.ended_for.iter().filter(|it| listed.insert((&it.tenant, &it.operation)))
     {
+        let mut closed = quarantine.operations.iter().map(|it| Some(&it.operation));
+        if scope.tenant.is_none() && closed.any(|it| it == scope.operation.as_ref()) {
+            continue;
+        }
         let (operation, tenant) =
             (part("operation", &scope.operation), part("tenant", &scope.tenant));
         lines += &format!("it has ended for {operation} of {tenant}\n");

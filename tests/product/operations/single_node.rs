@@ -243,7 +243,8 @@ fn backup_and_restore_find_the_node_by_its_data_directory() {
         assert_eq!(order.deliver(lost.gateway).await.status, 201);
         let mistyped = host.output("cluster backup copy --data-dir volumes").await;
         assert!(String::from_utf8_lossy(&mistyped.stderr).contains("has not run in volumes"));
-        assert_eq!(host.output("cluster backup copy").await.status.code(), Some(2));
+        let unnamed = host.command("cluster backup copy").env_remove("ONCEGATE_DATA_DIR").output();
+        assert_eq!(unnamed.unwrap().status.code(), Some(2));
         host.cli("cluster backup copy --data-dir volume").await;
         drop(lost);
         fs::remove_dir_all(host.path("volume")).unwrap();

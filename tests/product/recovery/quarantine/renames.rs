@@ -148,11 +148,17 @@ fn operation_that_an_alias_has_closed_can_be_opened_again() {
         assert!(refused.text().contains("the keys of unlisted routes"), "{refused:?}");
         assert_eq!(cluster.apply(0, &aliased, true).await.status, 200);
         assert_eq!(claim(&cluster, "emails", "held").await.code(), "outcome-indeterminate");
+        let shown_endings = async || {
+            let status = cluster.cli(&format!("cluster status --api {}", cluster.api(0))).await;
+            status.unwrap().matches("it has ended for operation emails").count()
+        };
+        assert_eq!(shown_endings().await, 0);
 
         for key in ["held", "new"] {
             open(&cluster, "emails").await;
             assert_eq!(claim(&cluster, "emails", key).await.status, 201);
         }
+        assert_eq!(shown_endings().await, 1);
         let quarantine = get(&cluster, "cluster").await["quarantine"].take();
         assert_eq!(quarantine["ended_for"].as_array().unwrap().len(), 2, "{quarantine}");
         let unlisted = Order::new("k").path("/other").deliver(cluster.gateway(0)).await;
