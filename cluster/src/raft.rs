@@ -85,7 +85,7 @@ pub(crate) use self::inbound::Inbound;
 pub(crate) use self::indeterminate::Transitions;
 use self::integrity::Gate;
 pub(crate) use self::integrity::{
-    Fault, ForkCheck, Integrity, Report as IntegrityReport, Standing,
+    Fault, ForkCheck, Integrity, Report as IntegrityReport, SenderStatus,
 };
 pub(crate) use self::leadership::Leadership;
 use self::log_store::LogStore;

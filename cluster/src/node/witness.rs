@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::{Inner, examination};
 use crate::clock;
 use crate::features::{BASELINE, RELEASE_0_10};
-use crate::raft::{Fault, Integrity, IntegrityReport, Leadership, Replica, Standing};
+use crate::raft::{Fault, Integrity, IntegrityReport, Leadership, Replica, SenderStatus};
 use crate::router::{Router, fetch_confirmation};
 use crate::runtime::metric_names;
 use crate::runtime::task;
@@ -78,10 +78,10 @@ pub(super) fn serve(
 
     let process = router.transport().processes().accepted(peer);
     task::spawn(async move {
-        let Some(standing) = receive(&integrity, &router, peer, process, &body).await else {
+        let Some(status) = receive(&integrity, &router, peer, process, &body).await else {
             return;
         };
-        if standing == Standing::OnProbation {
+        if status == SenderStatus::OnProbation {
             sleep(examination::PACE).await;
         }
         let report = report(&integrity, &router, peer, from.version);
@@ -163,7 +163,7 @@ pub(super) fn report(
     version: u16,
 ) -> IntegrityReport {
     let mut report = integrity.report(peer, &replicas(router));
-    integrity.withhold_account(&mut report, version);
+    integrity.withhold_self_report(&mut report, version);
     report
 }
 
@@ -174,26 +174,26 @@ async fn receive(
     peer: NodeId,
     process: Option<u64>,
     body: &[u8],
-) -> Option<Standing> {
+) -> Option<SenderStatus> {
     let report = IntegrityReport::decode(body)
         .inspect_err(|error| tracing::warn!(peer = peer.0, %error, "invalid integrity report"))
         .ok()?;
 
     let could_take_part = examination::could_take_part(router, peer, &report);
-    let standing = integrity.standing(peer, &report, could_take_part);
+    let status = integrity.sender_status(peer, &report, could_take_part);
     // A report that has only been overtaken by a later one must not cost its sender the seat.
-    if standing != Standing::Behind {
+    if status != SenderStatus::Behind {
         // A fenced node may be a copy itself, so it rejects nobody.
-        let is_witnessed = standing == Standing::Current && !integrity.is_rolled_back();
+        let is_witnessed = status == SenderStatus::Current && !integrity.is_rolled_back();
         router.transport().processes().set_witnessed(peer, process, is_witnessed);
     }
 
     // A failed log is reported by its own task.
-    integrity.receive(peer, &report, standing, &replicas(router)).await.ok()?;
-    if standing == Standing::OnProbation {
+    integrity.receive(peer, &report, status, &replicas(router)).await.ok()?;
+    if status == SenderStatus::OnProbation {
         examination::check_for_fork(integrity, router, peer, None, &report).await;
     }
-    Some(standing)
+    Some(status)
 }
 
 /// Points rolled-back replicas at `peer`, in the groups where a quorum has confirmed it as leader.

@@ -46,7 +46,7 @@ pub(super) use self::ledger::Ledger;
 use self::ledger::Serials;
 #[cfg(feature = "testing")]
 pub(super) use self::ledger::{LedgerWithDisputes, LedgerWithUnverified};
-pub(crate) use self::probation::Standing;
+pub(crate) use self::probation::SenderStatus;
 pub(crate) use self::report::Report;
 use self::report::{Evidence, GroupReport};
 #[cfg(feature = "testing")]
@@ -112,7 +112,7 @@ struct State {
     /// When an operator last overrode a divergence.
     accepted_divergence_at: Option<Instant>,
     /// Whether this process has logged that it keeps its account from a peer.
-    has_withheld_account: bool,
+    has_withheld_self_report: bool,
     /// The peers whose last report said that they have stopped a replica because of this node.
     stopped: BTreeSet<(ShardId, NodeId)>,
 }
@@ -159,7 +159,7 @@ impl Integrity {
             announcements: Announcements::default(),
             forks: BTreeSet::new(),
             accepted_divergence_at: None,
-            has_withheld_account: false,
+            has_withheld_self_report: false,
             stopped: BTreeSet::new(),
         };
         Ok(Arc::new(Self { fencing: Mutex::default(), log, state: Mutex::new(state) }))
@@ -214,18 +214,18 @@ impl Integrity {
     }
 
     /// Checks this node against a peer's report and durably advances their serial numbers. A peer
-    /// of any `standing` is a witness, but only a current one has its number and its state count.
+    /// of any `status` is a witness, but only a current one has its number and its state count.
     pub(crate) async fn receive(
         &self,
         peer: NodeId,
         report: &Report,
-        standing: Standing,
+        status: SenderStatus,
         replicas: &[Replica],
     ) -> io::Result<()> {
         self.note_announcements(peer, report);
 
         let mut serials = report.serials;
-        if standing == Standing::Current {
+        if status == SenderStatus::Current {
             replicas.iter().for_each(|replica| self.compare(replica, peer, report));
         } else {
             serials.issued = 0;

@@ -203,7 +203,7 @@ impl AsyncRead for Connection {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.lock().stream).poll_read(cx, buf))?;
         if let Some(seat) = self.seat.as_ref().filter(|_| buf.filled().len() > before) {
-            seat.hear();
+            seat.note_received();
         }
         Poll::Ready(Ok(()))
     }

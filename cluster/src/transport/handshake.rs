@@ -241,10 +241,10 @@ impl Identity {
             source,
             outdated,
         };
-        let judged = self.processes.judge(&meeting).await;
+        let decision = self.processes.decide(&meeting).await;
 
         let is_acceptor = matches!(exchange.role, Role::Acceptor);
-        let examination = self.processes.examination(&meeting, &judged).filter(|_| is_acceptor);
+        let examination = self.processes.examination(&meeting, &decision).filter(|_| is_acceptor);
         let mut received = None;
         if let Some(seat) = examination {
             match exchange.receive_verdict().await? {
@@ -257,7 +257,7 @@ impl Identity {
             }
         }
 
-        let objection = self.processes.objection(&meeting, &judged);
+        let objection = self.processes.objection(&meeting, &decision);
         exchange.say_verdict(&objection.map_or(Verdict::Admitted, Verdict::Objected)).await?;
         let received = match received {
             Some(verdict) => verdict,
@@ -269,11 +269,12 @@ impl Identity {
             Verdict::Refused(reason) => return Err(refused(false, reason)),
         };
 
-        let error = match &judged {
+        let error = match &decision {
             Err(Objection::Outdated(reason)) => refused(true, reason.clone()),
             _ => HandshakeError::Duplicate,
         };
-        exchange.stream.occupy(self.processes.conclude(&meeting, judged, objection).ok_or(error)?);
+        let seat = self.processes.conclude(&meeting, decision, objection).ok_or(error)?;
+        exchange.stream.occupy(seat);
         Ok(hello)
     }
 

@@ -123,7 +123,7 @@ pub(crate) struct Processes {
 struct State {
     accepted: BTreeMap<NodeId, Accepted>,
     /// Shared by the peers that are not told apart. It ends when this process is rejected.
-    others: Seat,
+    shared_seat: Seat,
     /// The peers that reject this process.
     rejections: BTreeMap<NodeId, Rejection>,
     is_verified: bool,
@@ -210,7 +210,7 @@ impl Processes {
         let started = Instant::now();
         let state = State {
             accepted: BTreeMap::new(),
-            others: Seat::new(started),
+            shared_seat: Seat::new(started),
             rejections: BTreeMap::new(),
             is_verified: false,
             suspects: Suspects::default(),
@@ -240,7 +240,7 @@ impl Processes {
 
     /// Resolves once a peer rejects this process.
     pub(crate) async fn rejected(&self) {
-        let revoked = self.lock().others.revoked();
+        let revoked = self.lock().shared_seat.revoked();
         revoked.await;
     }
 
@@ -302,11 +302,11 @@ impl Processes {
     }
 
     /// Decides on the peer's process. If another one is connected, waits for that one to answer.
-    pub(super) async fn judge(&self, meeting: &Meeting) -> Result<Seat, Objection> {
+    pub(super) async fn decide(&self, meeting: &Meeting) -> Result<Seat, Objection> {
         let began = Instant::now();
         let mut steps = 0;
         loop {
-            if let Some(verdict) = self.try_to_judge(meeting, began, steps < SILENT_STEPS) {
+            if let Some(verdict) = self.try_to_decide(meeting, began, steps < SILENT_STEPS) {
                 return verdict;
             }
             sleep(STEP).await;
@@ -314,7 +314,7 @@ impl Processes {
         }
     }
 
-    fn try_to_judge(
+    fn try_to_decide(
         &self,
         meeting: &Meeting,
         began: Instant,
@@ -322,19 +322,19 @@ impl Processes {
     ) -> Option<Result<Seat, Objection>> {
         let mut state = self.lock();
         if meeting.theirs.is_some_and(|process| process.is_rejected) {
-            return Some(Err(self.judge_return(&mut state, meeting)));
+            return Some(Err(self.decide_on_return(&mut state, meeting)));
         }
         if !state.rejections.is_empty() {
             return Some(Err(Objection::NotYet));
         }
         if self.listener.is_none() || meeting.peer.is_gateway() {
-            return Some(Ok(state.others.clone()));
+            return Some(Ok(state.shared_seat.clone()));
         }
 
         let accepted = state.accepted.get(&meeting.peer);
         let rival = accepted.filter(|it| it.id != meeting.id() && it.seat.is_taken());
         if let Some(rival) = rival {
-            if rival.is_witnessed && rival.seat.heard_at() > began + IN_TRANSIT {
+            if rival.is_witnessed && rival.seat.received_at() > began + IN_TRANSIT {
                 let address = rival.address.clone();
                 return Some(Err(self.reject(&mut state, meeting, address)));
             }
@@ -349,10 +349,10 @@ impl Processes {
     }
 
     /// Tells a rejected process whether this node would accept it now.
-    fn judge_return(&self, state: &mut State, meeting: &Meeting) -> Objection {
+    fn decide_on_return(&self, state: &mut State, meeting: &Meeting) -> Objection {
         let accepted = state.accepted.get(&meeting.peer);
-        let rival =
-            accepted.filter(|it| it.id != meeting.id() && it.seat.heard_at().elapsed() < VACANCY);
+        let rival = accepted
+            .filter(|it| it.id != meeting.id() && it.seat.received_at().elapsed() < VACANCY);
         match (rival.map(|rival| rival.address.clone()), &meeting.outdated) {
             (Some(address), _) => self.reject(state, meeting, address),
             (None, Some(reason)) => Objection::Outdated(reason.clone()),
@@ -385,43 +385,44 @@ impl Processes {
         Objection::Duplicate(reason)
     }
 
-    /// The seat on which an acceptor can examine a peer that it has `judged` badly, if it has yet
+    /// The seat on which an acceptor can examine a peer that it has `decision` badly, if it has yet
     /// to. That takes a peer which admits this process.
     pub(super) fn examination(
         &self,
         meeting: &Meeting,
-        judged: &Result<Seat, Objection>,
+        decision: &Result<Seat, Objection>,
     ) -> Option<Seat> {
         let mut state = self.lock();
-        let is_suspect = judged.as_ref().is_err_and(Objection::is_rejection);
+        let is_suspect = decision.as_ref().is_err_and(Objection::is_rejection);
         (is_suspect && state.rejections.is_empty()).then(|| state.suspects.meet(meeting).seat())?
     }
 
-    /// What to tell a peer that this node has `judged`.
+    /// What to tell a peer that this node has `decision`.
     pub(super) fn objection(
         &self,
         meeting: &Meeting,
-        judged: &Result<Seat, Objection>,
+        decision: &Result<Seat, Objection>,
     ) -> Option<Objection> {
-        let objection = judged.as_ref().err()?;
-        let is_spared = objection.is_rejection() && self.lock().suspects.meet(meeting).is_spared();
-        Some(if is_spared { Objection::NotYet } else { objection.clone() })
+        let objection = decision.as_ref().err()?;
+        let must_delay =
+            objection.is_rejection() && self.lock().suspects.meet(meeting).must_delay_rejection();
+        Some(if must_delay { Objection::NotYet } else { objection.clone() })
     }
 
     /// Acts on the peer's `objection`. Returns the seat for a connection if neither side has any.
     pub(super) fn conclude(
         &self,
         meeting: &Meeting,
-        judged: Result<Seat, Objection>,
+        decision: Result<Seat, Objection>,
         objection: Option<Objection>,
     ) -> Option<Seat> {
         if meeting.own.is_some_and(|own| own.is_rejected) {
             self.lift_rejections(meeting.theirs.filter(|_| objection == Some(Objection::NotYet)));
         }
 
-        let Some(objection) = objection else { return judged.ok() };
+        let Some(objection) = objection else { return decision.ok() };
         let (own, theirs) = meeting.own.zip(meeting.theirs)?;
-        let is_mutual = judged.is_err_and(|objection| objection.is_rejection());
+        let is_mutual = decision.is_err_and(|objection| objection.is_rejection());
         if let Objection::Duplicate(reason) = objection
             && !own.prevails_over(theirs, is_mutual)
         {
@@ -436,7 +437,7 @@ impl Processes {
         if state.rejections.is_empty() {
             tracing::error!("{}", rejection.reason);
             state.accepted.values().for_each(|accepted| accepted.seat.revoke());
-            state.others.revoke();
+            state.shared_seat.revoke();
             state.suspects.clear();
         }
         state.rejections.insert(peer, rejection);
@@ -454,7 +455,7 @@ impl Processes {
         });
 
         if was_rejected && state.rejections.is_empty() {
-            state.others = Seat::new(Instant::now());
+            state.shared_seat = Seat::new(Instant::now());
             tracing::info!("no peer rejects this process any more; rejoining the cluster");
         }
     }

@@ -27,7 +27,7 @@ pub(crate) struct Report {
 
 /// The same cases as in `cluster/src/raft/integrity/divergence.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lineage {
+pub(crate) enum LogRelation {
     Shared,
     ForkedWithoutWrites,
     ForkedWithWrites,
@@ -71,10 +71,10 @@ impl Host {
         report.has_diverged || own.is_some_and(|own| own != report.checksum)
     }
 
-    pub(crate) fn lineage(&self, report: Report) -> Lineage {
+    pub(crate) fn relation(&self, report: Report) -> LogRelation {
         let theirs = report.checksum;
         if self.known_checksum(theirs.index) == Some(theirs) {
-            return Lineage::Shared;
+            return LogRelation::Shared;
         }
 
         let earliest_origin = theirs.index.saturating_sub(EMPTY_ENTRIES_MAX);
@@ -85,11 +85,11 @@ impl Host {
             .any(|own| own.last_write == theirs.last_write);
 
         match (is_idle, is_ahead) {
-            (true, true) => Lineage::Shared,
-            (true, false) => Lineage::ForkedWithoutWrites,
-            _ if self.oldest_checksum() > needed => Lineage::Forgotten,
-            (false, true) => Lineage::Ahead(theirs.index),
-            (false, false) => Lineage::ForkedWithWrites,
+            (true, true) => LogRelation::Shared,
+            (true, false) => LogRelation::ForkedWithoutWrites,
+            _ if self.oldest_checksum() > needed => LogRelation::Forgotten,
+            (false, true) => LogRelation::Ahead(theirs.index),
+            (false, false) => LogRelation::ForkedWithWrites,
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use super::host::{HOSTS, HostId, Process, Release, Seat, Serial, is_copy, node};
-use super::report::{Lineage, Report};
+use super::report::{LogRelation, Report};
 use super::world::World;
 
 /// The rounds for which a fenced process must be able to take part before its numbers count.
@@ -227,18 +227,18 @@ impl World {
     /// cluster. Raises the alert if only that process's account speaks for one.
     fn look_for_fork(&mut self, host: HostId, peer: usize, report: Report) {
         let own = &self.hosts[host];
-        let is_proven = match own.lineage(report) {
-            Lineage::Shared => Some(false),
-            Lineage::ForkedWithWrites => Some(true),
-            Lineage::ForkedWithoutWrites => Some(own.disk.unverified.is_some()),
-            Lineage::Ahead(index) => self.leader_index(host).map(|end| end < index),
-            Lineage::Forgotten => None,
+        let is_proven = match own.relation(report) {
+            LogRelation::Shared => Some(false),
+            LogRelation::ForkedWithWrites => Some(true),
+            LogRelation::ForkedWithoutWrites => Some(own.disk.unverified.is_some()),
+            LogRelation::Ahead(index) => self.leader_index(host).map(|end| end < index),
+            LogRelation::Forgotten => None,
         };
 
         let is_suspected = is_proven.is_none() && report.account == Some(true);
         let trusts_account = own.release == Release::V0_10
             && !self.config.ignores_accounts
-            && own.lineage(report) == Lineage::Forgotten;
+            && own.relation(report) == LogRelation::Forgotten;
         self.has_alerted |= is_suspected && own.release == Release::Current;
 
         let must_stop = is_proven == Some(true) || (is_suspected && trusts_account);

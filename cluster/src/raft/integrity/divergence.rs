@@ -47,7 +47,7 @@ pub(super) enum Comparison {
 
 /// How the log of a copy relates to this replica's.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Lineage {
+pub(super) enum LogRelation {
     /// This replica has all of its entries, or lacks only empty ones at the end.
     Shared,
     /// It has entries of its own, but all are empty.
@@ -128,22 +128,22 @@ impl Checksums {
     /// Classifies the log of a copy, whose leaders were among `voters`.
     ///
     /// Near the oldest checksum, a copy's last write may be an earlier entry of this log. That
-    /// doubt counts against the copy, unless it `has_account` of its own to raise the alert.
-    pub(super) fn lineage(
+    /// doubt counts against the copy, unless it `has_self_report` of its own to raise the alert.
+    pub(super) fn relation(
         &self,
         theirs: Checksum,
         log: Option<LogChecksum>,
         voters: &[NodeId],
-        has_account: bool,
-    ) -> Lineage {
+        has_self_report: bool,
+    ) -> LogRelation {
         let comparison = self.compare(theirs, log);
         if matches!(comparison, Some(Comparison::SameLog(_))) {
-            return Lineage::Shared;
+            return LogRelation::Shared;
         }
 
         // The entries after which the copy may have added only empty ones.
         let origins = theirs.index.saturating_sub(EMPTY_ENTRIES_MAX)..=theirs.index;
-        let needed = if has_account { *origins.start() } else { theirs.index };
+        let needed = if has_self_report { *origins.start() } else { theirs.index };
         let history = self.lock();
         let is_ahead = history.back().is_none_or(|last| last.checksum.index < theirs.index);
         let reaches_back = history.front().is_some_and(|first| first.checksum.index <= needed);
@@ -153,13 +153,13 @@ impl Checksums {
 
         let is_idle = log.is_some_and(|log| known.iter().any(|own| own.leads_to(log, voters)));
         match (is_idle, is_ahead) {
-            (true, true) => Lineage::Shared,
-            (true, false) => Lineage::ForkedWithoutWrites,
+            (true, true) => LogRelation::Shared,
+            (true, false) => LogRelation::ForkedWithoutWrites,
             // Releases before 0.3.0 send no checksum of the log.
-            _ if !reaches_back || log.is_none() => Lineage::Forgotten,
-            (false, true) => Lineage::Ahead(theirs.index),
-            (false, false) if comparison.is_some() => Lineage::ForkedWithWrites,
-            (false, false) => Lineage::Forgotten,
+            _ if !reaches_back || log.is_none() => LogRelation::Forgotten,
+            (false, true) => LogRelation::Ahead(theirs.index),
+            (false, false) if comparison.is_some() => LogRelation::ForkedWithWrites,
+            (false, false) => LogRelation::Forgotten,
         }
     }
 

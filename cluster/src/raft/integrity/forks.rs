@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
-use super::divergence::{Comparison, Lineage};
+use super::divergence::{Comparison, LogRelation};
 use super::{Fault, Integrity, Report};
 use crate::features::RELEASE_0_11;
 use crate::raft::Replica;
@@ -88,13 +88,13 @@ impl Integrity {
 
     /// Takes the account out of `report` if its receiver, which has this wire `version`, would stop
     /// its cluster on it.
-    pub(crate) fn withhold_account(&self, report: &mut Report, version: u16) {
+    pub(crate) fn withhold_self_report(&self, report: &mut Report, version: u16) {
         if version >= RELEASE_0_11 || !report.admits_unverified_grants() {
             return;
         }
 
         report.has_granted_unverified = Some(false);
-        if !std::mem::replace(&mut self.lock().has_withheld_account, true) {
+        if !std::mem::replace(&mut self.lock().has_withheld_self_report, true) {
             tracing::error!(
                 "this copy of a data directory may have served as a second cluster, and a peer is \
                  too old to raise the alert. See `second cluster` in the runbook"
@@ -118,15 +118,15 @@ impl Integrity {
 
         let log = report.evidence.get(&shard.0).map(|evidence| evidence.log);
         let voters = replica.progress().voter_sets.concat();
-        let has_account = report.has_granted_unverified.is_some();
-        let lineage = replica.position.checksums.lineage(theirs, log, &voters, has_account);
-        let must_stop = match lineage {
-            Lineage::Shared => false,
-            Lineage::ForkedWithWrites => true,
+        let has_self_report = report.has_granted_unverified.is_some();
+        let relation = replica.position.checksums.relation(theirs, log, &voters, has_self_report);
+        let must_stop = match relation {
+            LogRelation::Shared => false,
+            LogRelation::ForkedWithWrites => true,
             // A node that has not met all of its peers may belong to the second cluster itself.
-            Lineage::ForkedWithoutWrites => self.lock().ledger.unverified.is_some(),
-            Lineage::Forgotten => return ForkCheck::OutOfReach,
-            Lineage::Ahead(index) => match leader_index {
+            LogRelation::ForkedWithoutWrites => self.lock().ledger.unverified.is_some(),
+            LogRelation::Forgotten => return ForkCheck::OutOfReach,
+            LogRelation::Ahead(index) => match leader_index {
                 Some(end) if end < index => true,
                 _ => return ForkCheck::AwaitsLeader,
             },

@@ -18,7 +18,7 @@ const PROBATION: Duration = Duration::from_secs(5);
 
 /// What a report's serial number says about its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum SenderStatus {
     /// The number counts.
     Current,
     /// This node has witnessed a higher one. The sender is rolled back, or the report is late.
@@ -30,29 +30,29 @@ pub(crate) enum Standing {
 impl Integrity {
     /// Classifies the sender of `report`. `could_take_part` is whether a quorum exists for it to
     /// catch up from, or it says that it is no longer fenced.
-    pub(crate) fn standing(
+    pub(crate) fn sender_status(
         &self,
         peer: NodeId,
         report: &Report,
         could_take_part: bool,
-    ) -> Standing {
+    ) -> SenderStatus {
         let mut state = self.lock();
         let serials = state.ledger.serials(peer);
         let probation = &mut state.sessions.entry(peer).or_default().on_probation_since;
         let earlier = probation.take();
 
         if report.serials.issued < serials.witnessed {
-            return Standing::Behind;
+            return SenderStatus::Behind;
         }
         if !serials.is_raised(report.serials.issued) {
-            return Standing::Current;
+            return SenderStatus::Current;
         }
         if !could_take_part {
-            return Standing::OnProbation;
+            return SenderStatus::OnProbation;
         }
 
         let now = clock::now();
         let since = *probation.insert(earlier.unwrap_or(now));
-        if now < since + PROBATION { Standing::OnProbation } else { Standing::Current }
+        if now < since + PROBATION { SenderStatus::OnProbation } else { SenderStatus::Current }
     }
 }

@@ -43,7 +43,7 @@ impl TestNode {
 
     async fn send(&self, to: &Self) {
         let report = self.integrity.report(to.id, &[]);
-        to.integrity.receive(self.id, &report, Standing::Current, &[]).await.unwrap();
+        to.integrity.receive(self.id, &report, SenderStatus::Current, &[]).await.unwrap();
         // The speed of the test's own disk must not matter.
         to.integrity.lock().sessions.get_mut(&self.id).unwrap().deferral = None;
     }
@@ -204,29 +204,31 @@ fn checksums_are_compared_at_the_same_index() {
 }
 
 #[test]
-fn lineage_tells_an_idle_second_cluster_from_one_that_has_served() {
-    use divergence::Lineage::{Ahead, Forgotten, ForkedWithWrites, ForkedWithoutWrites, Shared};
+fn log_relation_tells_an_idle_second_cluster_from_one_that_has_served() {
+    use divergence::LogRelation::{
+        Ahead, Forgotten, ForkedWithWrites, ForkedWithoutWrites, Shared,
+    };
 
     // The shard time of each entry is ten times its index.
     let own = Checksums::default();
     (100..=200).for_each(|index| own.record(log_id(1, index), 10 * index, &[index]));
-    let lineage_if = |has_account, term, index, time_ms| {
+    let relation_if = |has_self_report, term, index, time_ms| {
         let theirs = Checksums::default();
         theirs.record(log_id(term, index), time_ms, &[time_ms / 10]);
         let (checksum, log) = theirs.latest().unwrap();
-        own.lineage(checksum, Some(log), &[NodeId(1), NodeId(2)], has_account)
+        own.relation(checksum, Some(log), &[NodeId(1), NodeId(2)], has_self_report)
     };
-    let lineage = |term, index, time_ms| lineage_if(true, term, index, time_ms);
+    let relation = |term, index, time_ms| relation_if(true, term, index, time_ms);
 
-    assert_eq!(lineage(1, 150, 1500), Shared);
-    assert_eq!(lineage(3, 152, 1500), ForkedWithoutWrites);
-    assert_eq!(lineage(3, 152, 1505), ForkedWithWrites);
-    assert_eq!(lineage(2, 201, 2000), Shared, "this replica has yet to learn of an election");
-    assert_eq!(lineage(2, 202, 2005), Ahead(202));
-    assert_eq!(lineage(1, 50, 500), Forgotten);
-    assert_eq!(lineage(3, 101, 990), Forgotten, "the logs may have forked before the history");
-    assert_eq!(lineage_if(false, 3, 101, 1005), ForkedWithWrites);
-    assert_eq!(lineage_if(false, 3, 100, 1000), ForkedWithoutWrites);
+    assert_eq!(relation(1, 150, 1500), Shared);
+    assert_eq!(relation(3, 152, 1500), ForkedWithoutWrites);
+    assert_eq!(relation(3, 152, 1505), ForkedWithWrites);
+    assert_eq!(relation(2, 201, 2000), Shared, "this replica has yet to learn of an election");
+    assert_eq!(relation(2, 202, 2005), Ahead(202));
+    assert_eq!(relation(1, 50, 500), Forgotten);
+    assert_eq!(relation(3, 101, 990), Forgotten, "the logs may have forked before the history");
+    assert_eq!(relation_if(false, 3, 101, 1005), ForkedWithWrites);
+    assert_eq!(relation_if(false, 3, 100, 1000), ForkedWithoutWrites);
 }
 
 #[tokio::test]
@@ -239,13 +241,13 @@ async fn witness_fences_a_copy_once_and_keeps_its_own_numbers() {
     node.start_from(original.clone());
     let report = |node: &TestNode| node.integrity.report(witness.id, &[]);
     let fence = witness.integrity.fence_for(node.id, &report(&node)).unwrap();
-    node.integrity.receive(witness.id, &fence, Standing::Current, &[]).await.unwrap();
+    node.integrity.receive(witness.id, &fence, SenderStatus::Current, &[]).await.unwrap();
     assert_eq!(node.gate().fault(), Some(Fault::RolledBack));
     assert!(witness.integrity.fence_for(node.id, &report(&node)).is_none());
 
-    let standing = witness.integrity.standing(node.id, &report(&node), true);
-    assert_eq!(standing, Standing::OnProbation);
-    witness.integrity.receive(node.id, &report(&node), standing, &[]).await.unwrap();
+    let status = witness.integrity.sender_status(node.id, &report(&node), true);
+    assert_eq!(status, SenderStatus::OnProbation);
+    witness.integrity.receive(node.id, &report(&node), status, &[]).await.unwrap();
 
     node.start_from(original);
     node.meet(&witness).await;
@@ -291,16 +293,16 @@ async fn peer_verifies_a_fenced_node_again_once_it_has_stored_a_raised_number() 
 }
 
 #[tokio::test]
-async fn account_is_withheld_from_a_release_that_stops_on_it() {
+async fn self_report_is_withheld_from_a_release_that_stops_on_it() {
     use crate::features::{RELEASE_0_10, RELEASE_0_11};
 
     let node = TestNode::new(1);
-    let accounts = [RELEASE_0_10, RELEASE_0_11].map(|version| {
+    let self_reports = [RELEASE_0_10, RELEASE_0_11].map(|version| {
         let mut report = Report { has_granted_unverified: Some(true), ..Report::default() };
-        node.integrity.withhold_account(&mut report, version);
+        node.integrity.withhold_self_report(&mut report, version);
         Report::decode(&report.encode(RELEASE_0_10)).unwrap().has_granted_unverified
     });
-    assert_eq!(accounts, [Some(false), Some(true)]);
+    assert_eq!(self_reports, [Some(false), Some(true)]);
 }
 
 #[tokio::test]

@@ -133,7 +133,7 @@ impl Connection {
     }
 
     fn hear(&self, at: Direction) {
-        self.seats().iter().for_each(|seats| seats[at as usize].hear());
+        self.seats().iter().for_each(|seats| seats[at as usize].note_received());
     }
 
     /// Sends a request.

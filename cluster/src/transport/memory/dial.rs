@@ -91,7 +91,7 @@ async fn shake_hands(from: &Member, to: &Member, version: u16) -> Option<[Seat; 
 
     let _undecided = from.processes.await_verdict();
     let (of_dialer, of_dialed) =
-        join(from.processes.judge(&outbound), to.processes.judge(&inbound)).await;
+        join(from.processes.decide(&outbound), to.processes.decide(&inbound)).await;
     let from_dialer = from.processes.objection(&outbound, &of_dialer);
     let examination = to.processes.examination(&inbound, &of_dialed);
     let of_dialed = examination.filter(|_| from_dialer.is_none()).map_or(of_dialed, Ok);

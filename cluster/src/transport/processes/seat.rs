@@ -17,7 +17,7 @@ struct Shared {
     since: Instant,
     /// Set if the connections serve only to examine the process.
     suspect: Option<SuspectId>,
-    heard_after_ms: AtomicU64,
+    received_after_ms: AtomicU64,
     /// Apart from the rest, so that waiting for it does not count as a connection.
     revocation: Arc<Revocation>,
 }
@@ -39,7 +39,7 @@ impl Seat {
 
     fn of(since: Instant, suspect: Option<SuspectId>) -> Self {
         let revocation = Arc::default();
-        Self(Arc::new(Shared { since, suspect, heard_after_ms: 0.into(), revocation }))
+        Self(Arc::new(Shared { since, suspect, received_after_ms: 0.into(), revocation }))
     }
 
     pub(in crate::transport) fn suspect(&self) -> Option<SuspectId> {
@@ -47,9 +47,9 @@ impl Seat {
     }
 
     /// Notes that something has arrived from the process.
-    pub(in crate::transport) fn hear(&self) {
+    pub(in crate::transport) fn note_received(&self) {
         let after_ms = self.0.since.elapsed().as_millis() as u64;
-        self.0.heard_after_ms.store(after_ms, Ordering::Relaxed);
+        self.0.received_after_ms.store(after_ms, Ordering::Relaxed);
     }
 
     /// Resolves when the connections must close.
@@ -63,8 +63,8 @@ impl Seat {
         }
     }
 
-    pub(super) fn heard_at(&self) -> Instant {
-        self.0.since + Duration::from_millis(self.0.heard_after_ms.load(Ordering::Relaxed))
+    pub(super) fn received_at(&self) -> Instant {
+        self.0.since + Duration::from_millis(self.0.received_after_ms.load(Ordering::Relaxed))
     }
 
     /// Whether the process has a connection that may stay open.

@@ -103,7 +103,7 @@ impl Suspect {
 
     /// Whether a rejection must wait. A rejected process opens no connection and closes those that
     /// it has, so it could not be examined.
-    pub(super) fn is_spared(&self) -> bool {
+    pub(super) fn must_delay_rejection(&self) -> bool {
         let is_returning =
             self.was_rejected && self.returned_at.is_none_or(|at| at.elapsed() < SUSPENSION);
         self.examined_at.is_none() && (is_returning || self.seat.is_taken())
