@@ -1,15 +1,35 @@
-//! Admits one process for each node ID.
+//! Admits one process for each node ID, so that a cloned disk cannot run beside its original.
 //!
-//! A copy of a data directory has the identity of its original, so each process also draws an ID
-//! of its own, and presents it in the handshake. Nobody knows which of two processes is the
-//! original. A node therefore keeps the one whose serial numbers it has witnessed, for as long as
-//! that one answers. It turns any other away, after it has [examined](suspects) and fenced it.
+//! Suppose that an operator moves node 2 to a new host by cloning its disk, and the old host later
+//! boots again. Two processes now connect to node 1 as node 2, with the same credentials. If node 1
+//! accepted both, node 2 could vote twice in one Raft term.
 //!
-//! A process that any peer rejects closes all of its connections, which stops its votes, its claims
-//! and its background work. `node::witness` also fences its data directory, so that a restart
-//! changes nothing. It keeps shaking hands, and returns once its peers have lost the other process.
+//! Nothing on the disks tells the two processes apart, so each process draws a random ID when it
+//! starts, and presents that ID in the handshake. We call the unwanted process the *clone*, even if
+//! it runs on the old host. Node 1 cannot know which process that is, so it keeps the process whose
+//! serial numbers it has stored, for as long as that process responds. Serial numbers are the
+//! counters with which `raft::integrity` detects an outdated disk.
 //!
-//! `protocol/tests/copies_model` compares this rule with those of earlier releases.
+//! # When a second process connects
+//!
+//! 1. The accepted process of node 2 holds a [`Seat`] at node 1, which is the right to be
+//!    connected. When a process with a different ID connects, node 1 waits for up to 850 ms.
+//! 2. If the accepted process stays silent or disconnects, node 2 has probably just restarted, and
+//!    the new process gets the seat. The new process also gets the seat if node 1 does not store
+//!    the serial numbers of the accepted process.
+//! 3. Otherwise node 1 rejects the new process. It also [examines](suspects) that process, and so
+//!    *fences* it: the process marks its own data directory as rolled back, and cannot vote until
+//!    it has caught up from a leader.
+//!
+//! # When a peer rejects this process
+//!
+//! One rejection is enough, unless this process [prevails](Process::prevails_over) over its sender.
+//! The process closes its connections to all peers, which stops its votes, its claims and its
+//! background work. `node::witness` also fences its data directory, so that a restart does not undo
+//! the rejection. The process keeps attempting handshakes, and rejoins once its peers have lost
+//! contact with the process that they had accepted in its place.
+//!
+//! `protocol/tests/copies_model` compares these rules with the rules of earlier releases.
 
 mod seat;
 mod suspects;
@@ -32,11 +52,16 @@ use crate::runtime::random;
 use crate::timings::{POLL_INTERVAL, ms};
 use crate::types::NodeId;
 
-/// What arrives this soon after a second process may have been sent before the first one died.
+/// Data that arrives this soon after a new process's handshake does not prove that the accepted
+/// process still runs. The accepted process may have sent the data just before it died.
 const IN_TRANSIT: Duration = Duration::from_millis(200);
 
-/// A connected process that stays silent for this many steps is replaced, which delays a restart
-/// after a power cut by under a second. Unlike a deadline, steps leave out a pause of this node.
+/// How many times a handshake sleeps for [`STEP`] before it replaces a connected process that stays
+/// silent. After a power cut, the dead process's connections still look open, so this wait delays
+/// the restart by under a second.
+///
+/// We count sleeps instead of setting a deadline, so that a pause of this node does not count as
+/// silence of the peer.
 const SILENT_STEPS: u32 = 17;
 const STEP: Duration = Duration::from_millis(50);
 
@@ -45,17 +70,19 @@ const _: () = assert!(
     "a running process polls twice before it is replaced"
 );
 
-/// How long a node must have been silent before a rejected process may return in its place. The
-/// accepted process can restart meanwhile.
+/// How long the accepted process must have been silent before a rejected process may take its
+/// place. This gives the accepted process time to restart.
 const VACANCY: Duration = Duration::from_secs(5);
 
-/// A century, so that it outweighs any real difference in uptime. See [`Process::seniority`].
+/// One level of [`Process::seniority`]. It is a century, so that it outweighs any real difference
+/// in uptime.
 const RANK: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// A running process repeats its handshake several times within this period.
+/// A rejected process that still runs repeats its handshake several times within this period. A
+/// rejection that has not been repeated for this long is therefore out of date.
 const RECENT: Duration = Duration::from_secs(4);
 
-/// The limit on the duplicates, and on the unverified copies, that a node reports.
+/// The most [`Duplicate`]s that a node reports, and also the most [`UnverifiedCopy`] alerts.
 const DUPLICATES_MAX: usize = 32;
 
 const UNKNOWN_ADDRESS: &str = "an unknown address";
@@ -63,40 +90,55 @@ const UNKNOWN_ADDRESS: &str = "an unknown address";
 /// What a process says about itself in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Process {
+    /// Drawn at random when the process starts.
     pub(super) id: u64,
-    /// Of two processes that reject each other, the senior one stays. In 0.9.0 this is the uptime.
-    /// Later releases add one [`RANK`], because a former host may have missed an upgrade, and
-    /// another once all peers have verified the process, which copies seldom achieve.
+    /// Breaks the tie if two processes reject each other: the one with the higher value stays.
+    ///
+    /// Release 0.9.0 sends its uptime. Later releases add one [`RANK`], so that they win against an
+    /// old host that has missed an upgrade. They add a second rank once all peers have verified the
+    /// process's data directory, which a clone seldom achieves.
     pub(super) seniority: Duration,
+    /// Whether any peer currently rejects the process.
     pub(super) is_rejected: bool,
+    /// The address on which the process listens for peers. It names the process in messages.
     pub(super) listener: SocketAddr,
 }
 
-/// The two sides of a handshake. Gateways and releases before 0.9.0 present no [`Process`].
+/// What this process knows about both sides of one handshake.
+///
+/// Gateways and releases before 0.9.0 present no [`Process`].
 pub(super) struct Meeting {
+    /// What this process has presented.
     pub(super) own: Option<Process>,
     pub(super) peer: NodeId,
+    /// What the peer has presented.
     pub(super) theirs: Option<Process>,
-    /// The newest wire version that both support.
+    /// The newest wire version that both sides support.
     pub(super) version: u16,
     /// Where the peer's packets come from.
     pub(super) source: Option<IpAddr>,
-    /// If the peer is a member whose release is too old for the cluster: the reason and the remedy.
+    /// Set if the peer is a member whose release is too old for the cluster. The text gives the
+    /// reason and the fix.
     pub(super) outdated: Option<String>,
 }
 
 /// Why a handshake between two valid members opens no connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Objection {
-    /// Another process has the peer's node ID. The text tells the peer's operator.
+    /// A different process is accepted under the peer's node ID. The text explains that to the
+    /// peer's operator.
     Duplicate(String),
-    /// The peer's release is too old. It receives this as a `Duplicate`, and so withdraws.
+    /// The peer's release is too old. This is sent as a `Duplicate`, so that the peer closes all of
+    /// its connections as a clone would.
     Outdated(String),
-    /// One side was rejected earlier and has yet to return, or the peer has yet to be examined.
+    /// No connection for now, but no rejection either. Either one side was rejected earlier and has
+    /// not rejoined yet, or this node wants to examine the peer before it rejects the peer.
+    ///
+    /// A rejected process that receives this lifts the sender's rejection.
     NotYet,
 }
 
-/// Two processes with the ID of one node.
+/// Two processes that run with the ID of one node, for example after its disk was cloned.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Duplicate {
@@ -108,49 +150,70 @@ pub struct Duplicate {
     pub rejected: String,
 }
 
-/// The process that this one accepts for each peer, and whether those peers accept this one.
+/// Tracks both directions of admission: which process this node accepts for each peer, and which
+/// peers reject this process.
+///
+/// A handshake calls [`Self::introduce`], [`Self::decide`], [`Self::examination`],
+/// [`Self::objection`] and [`Self::conclude`], in that order.
 pub(crate) struct Processes {
     node: NodeId,
+    /// The random ID of this process.
     id: u64,
-    /// `None` in a process that neither presents itself nor tells others apart.
+    /// This process's peer address. If it is `None`, as in a gateway, this process presents no
+    /// [`Process`], and does not tell the processes of a peer apart.
     listener: Option<SocketAddr>,
     started: Instant,
-    /// Has a clone for each handshake in which a responding peer has yet to give its verdict.
+    /// A counter: each outbound handshake holds one reference from the peer's first response until
+    /// the handshake ends.
     undecided: Arc<()>,
     state: Mutex<State>,
 }
 
 struct State {
+    /// The process that this node has most recently accepted for each peer.
     accepted: BTreeMap<NodeId, Accepted>,
-    /// Shared by the peers that are not told apart. It ends when this process is rejected.
+    /// The seat of all peers whose processes are not told apart, such as gateways. It is revoked
+    /// when this process is rejected.
     shared_seat: Seat,
     /// The peers that reject this process.
     rejections: BTreeMap<NodeId, Rejection>,
+    /// Whether all peers have verified this process's data directory. This raises its seniority.
     is_verified: bool,
     suspects: Suspects,
+    /// The duplicates that this node has found, each with the time of its latest rejection.
     duplicates: BTreeMap<Duplicate, Instant>,
+    /// The alerts about a possible split brain that no operator has dismissed.
     unverified: BTreeSet<UnverifiedCopy>,
 }
 
+/// The process that this node accepts for one peer.
 struct Accepted {
+    /// `None` if the process has presented no ID, because its release is older than 0.9.0.
     id: Option<u64>,
     address: String,
     version: u16,
     seat: Seat,
-    /// Whether its serial numbers count. Otherwise any other process may take its seat.
+    /// Whether this node stores the process's serial numbers, and is not fenced itself. Only then
+    /// does the process keep its seat when a second process of the same node connects.
     is_witnessed: bool,
 }
 
+/// A peer's rejection of this process.
 struct Rejection {
     /// The ID of the peer's process.
     by: u64,
+    /// When the peer last repeated the rejection.
     at: Instant,
     reason: String,
 }
 
 impl Process {
-    /// Whether this process ignores a rejection by `peer`. Copies can accept each other, and then
-    /// reject the originals.
+    /// Whether this process ignores a rejection by `peer`. `is_mutual` says that this process
+    /// rejects `peer` too.
+    ///
+    /// Suppose that the clones of nodes 2 and 3 accept each other. They then reject the real nodes
+    /// 2 and 3, which must not withdraw because of that. So a rejection does not count if its
+    /// sender is itself rejected, or if it is mutual and its sender has less seniority.
     fn prevails_over(self, peer: Self, is_mutual: bool) -> bool {
         peer.is_rejected || (is_mutual && self.seniority > peer.seniority)
     }
@@ -163,11 +226,13 @@ impl Objection {
 }
 
 impl Meeting {
+    /// The ID of the peer's process, if it has presented one.
     fn id(&self) -> Option<u64> {
         self.theirs.map(|process| process.id)
     }
 
-    /// Names the peer's process for an operator.
+    /// The address that names the peer's process for an operator. A wildcard such as `0.0.0.0`
+    /// identifies no host, so the connection's source address replaces it.
     fn address(&self) -> String {
         match (self.theirs.map(|process| process.listener), self.source) {
             (Some(listener), Some(source)) if listener.ip().is_unspecified() => {
@@ -181,7 +246,8 @@ impl Meeting {
 }
 
 impl State {
-    /// Accepts the peer's process, in place of any other.
+    /// Accepts the peer's process, and returns the seat for the new connection. If a different
+    /// process was accepted for that node, its connections close.
     fn seat(&mut self, meeting: &Meeting, since: Instant) -> Seat {
         let mut is_witnessed = false;
         if let Some(former) = self.accepted.get(&meeting.peer) {
@@ -189,6 +255,7 @@ impl State {
                 return former.seat.clone();
             }
             former.seat.revoke();
+            // A process that only reconnects is still the one whose serial numbers are stored.
             is_witnessed = former.is_witnessed && former.id.is_some() && former.id == meeting.id();
         }
 
@@ -227,7 +294,7 @@ impl Processes {
         }
     }
 
-    /// Why this process takes no part in its cluster, and the remedy.
+    /// If a peer rejects this process: the reason and the fix, from the latest rejection.
     pub(crate) fn rejection(&self) -> Option<String> {
         let state = self.lock();
         let latest = state.rejections.values().max_by_key(|rejection| rejection.at)?;
@@ -244,12 +311,13 @@ impl Processes {
         revoked.await;
     }
 
-    /// Whether a peer is still deciding on this process.
+    /// Whether a peer that this process has dialed has responded, but has not yet accepted or
+    /// rejected this process.
     pub(crate) fn awaits_verdict(&self) -> bool {
         Arc::strong_count(&self.undecided) > 1
     }
 
-    /// The processes that this node rejects, and that still run.
+    /// The processes that this node rejects, and that have recently attempted a handshake.
     pub(crate) fn duplicates(&self) -> Vec<Duplicate> {
         let state = self.lock();
         let recent = state.duplicates.iter().filter(|(_, at)| at.elapsed() < RECENT);
@@ -266,7 +334,11 @@ impl Processes {
         Some(self.lock().accepted.get(&peer)?.version)
     }
 
-    /// Sets whether the serial numbers of `peer` count, unless `process` has lost its seat.
+    /// Records whether this node stores the serial numbers of `peer`, which decides whether the
+    /// peer's process keeps its seat against a second process.
+    ///
+    /// `process` is the process whose integrity report led to this call. If this node has accepted
+    /// a different process for `peer` in the meantime, the call does nothing.
     pub(crate) fn set_witnessed(&self, peer: NodeId, process: Option<u64>, is_witnessed: bool) {
         if let Some(accepted) = self.lock().accepted.get_mut(&peer)
             && accepted.id == process
@@ -280,7 +352,8 @@ impl Processes {
         self.lock().is_verified = is_verified;
     }
 
-    /// Closes the connections of an examined process. Its next handshake is rejected.
+    /// Ends the examination of `suspect` and closes its connections. Its next handshake is
+    /// rejected.
     pub(crate) fn conclude_examination(&self, suspect: SuspectId) {
         self.lock().suspects.conclude(suspect);
     }
@@ -290,6 +363,7 @@ impl Processes {
         self.undecided.clone()
     }
 
+    /// What this process presents in a handshake. `None` if it has no peer address.
     pub(super) fn introduce(&self) -> Option<Process> {
         let state = self.lock();
         let ranks = 1 + u32::from(state.is_verified);
@@ -301,7 +375,10 @@ impl Processes {
         })
     }
 
-    /// Decides on the peer's process. If another one is connected, waits for that one to answer.
+    /// Decides whether this node accepts the peer's process, and returns its seat if so.
+    ///
+    /// If a different process of the same node is connected, this waits for up to [`SILENT_STEPS`]
+    /// steps to see whether that process still responds.
     pub(super) async fn decide(&self, meeting: &Meeting) -> Result<Seat, Objection> {
         let began = Instant::now();
         let mut steps = 0;
@@ -314,6 +391,8 @@ impl Processes {
         }
     }
 
+    /// One step of [`Self::decide`], which started at `began`. Returns `None` to wait for another
+    /// step, and does so only if `may_wait`.
     fn try_to_decide(
         &self,
         meeting: &Meeting,
@@ -348,7 +427,10 @@ impl Processes {
         Some(Ok(state.seat(meeting, began)))
     }
 
-    /// Tells a rejected process whether this node would accept it now.
+    /// Tells a process that some peer has rejected whether this node would accept it now.
+    ///
+    /// It gets no connection either way. [`Objection::NotYet`] means that this node has nothing
+    /// against it, so that it can rejoin once no peer rejects it.
     fn decide_on_return(&self, state: &mut State, meeting: &Meeting) -> Objection {
         let accepted = state.accepted.get(&meeting.peer);
         let rival = accepted
@@ -360,7 +442,8 @@ impl Processes {
         }
     }
 
-    /// Rejects the peer in favour of the process at the address `accepted`.
+    /// Rejects the peer's process in favour of the process at the address `accepted`, and records
+    /// the pair for operators.
     fn reject(&self, state: &mut State, meeting: &Meeting, accepted: String) -> Objection {
         metrics::counter!(REFUSED, "by" => "us").increment(1);
         let own = self.node;
@@ -385,8 +468,11 @@ impl Processes {
         Objection::Duplicate(reason)
     }
 
-    /// The seat on which an acceptor can examine a peer that it has `decision` badly, if it has yet
-    /// to. That takes a peer which admits this process.
+    /// If `decision` rejects a process that this node has not examined yet, returns the seat for a
+    /// connection on which to [examine](suspects) it. A node that is itself rejected examines
+    /// nobody.
+    ///
+    /// Only the side that was dialed uses the seat, and only if the peer admits this process.
     pub(super) fn examination(
         &self,
         meeting: &Meeting,
@@ -397,7 +483,8 @@ impl Processes {
         (is_suspect && state.rejections.is_empty()).then(|| state.suspects.meet(meeting).seat())?
     }
 
-    /// What to tell a peer that this node has `decision`.
+    /// The objection to send to the peer after this node's `decision`, or `None` to admit the peer.
+    /// A rejection is sent as [`Objection::NotYet`] while it would prevent an examination.
     pub(super) fn objection(
         &self,
         meeting: &Meeting,
@@ -409,7 +496,10 @@ impl Processes {
         Some(if must_delay { Objection::NotYet } else { objection.clone() })
     }
 
-    /// Acts on the peer's `objection`. Returns the seat for a connection if neither side has any.
+    /// Ends a handshake, given this node's `decision` and the `objection` that the peer has sent.
+    /// Returns the seat for the connection if neither side objects.
+    ///
+    /// The peer's objection can also make this process withdraw from the cluster, or rejoin it.
     pub(super) fn conclude(
         &self,
         meeting: &Meeting,
@@ -431,6 +521,7 @@ impl Processes {
         None
     }
 
+    /// Records that `peer` rejects this process. The first rejection closes every connection.
     fn withdraw(&self, peer: NodeId, rejection: Rejection) {
         metrics::counter!(REFUSED, "by" => "peer").increment(1);
         let mut state = self.lock();
@@ -443,8 +534,13 @@ impl Processes {
         state.rejections.insert(peer, rejection);
     }
 
-    /// Lifts the rejection of a peer that is now `welcoming`. That peer also speaks for those that
-    /// have gone, unless it is rejected itself: otherwise copies would let each other in.
+    /// Lifts the rejection by `welcoming`, a peer that no longer has anything against this process.
+    /// Once no rejection is left, this process may connect again.
+    ///
+    /// A peer that has rejected this process may since have stopped, and then never lifts its
+    /// rejection. So `welcoming` also lifts every rejection that has not been repeated for
+    /// [`RECENT`]. A peer that is itself rejected cannot do that, or two clones would let each
+    /// other back in.
     fn lift_rejections(&self, welcoming: Option<Process>) {
         let mut state = self.lock();
         let was_rejected = !state.rejections.is_empty();

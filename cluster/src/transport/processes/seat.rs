@@ -1,4 +1,11 @@
-//! What the connections with one accepted process share.
+//! Ties together all connections with one accepted process.
+//!
+//! Suppose that node 1 has several connections with node 2, and a second process connects with the
+//! same node ID. Node 1 must find out whether the first process still sends anything, on any
+//! connection. If the first process is dead, node 1 must close all of its connections at once.
+//!
+//! A [`Seat`] is the shared handle that does both. Each connection holds the seat, notes there when
+//! data arrives, and closes when the seat is revoked.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,21 +16,28 @@ use tokio::time::Instant;
 
 use super::SuspectId;
 
-/// The right of a process to be connected. The registry holds one clone, and connections the rest.
+/// The right of one process to be connected to this process.
+///
+/// [`Processes`](super::Processes) holds one handle, and each connection holds one more. The
+/// reference count therefore shows whether the process is connected.
 #[derive(Clone)]
 pub(in crate::transport) struct Seat(Arc<Shared>);
 
 struct Shared {
+    /// The time from which `received_after_ms` counts.
     since: Instant,
     /// Set if the connections serve only to examine the process.
     suspect: Option<SuspectId>,
+    /// When data last arrived from the process, in milliseconds after `since`.
     received_after_ms: AtomicU64,
-    /// Apart from the rest, so that waiting for it does not count as a connection.
+    /// Has its own reference count, so that a task that waits for the revocation does not count as
+    /// a connection.
     revocation: Arc<Revocation>,
 }
 
 #[derive(Default)]
 struct Revocation {
+    /// Whether the seat is revoked. A revoked seat never becomes valid again.
     is_final: AtomicBool,
     changed: Notify,
 }
@@ -33,6 +47,7 @@ impl Seat {
         Self::of(since, None)
     }
 
+    /// A seat whose connections serve only to [examine](super::suspects) a process.
     pub(super) fn for_examination(since: Instant, suspect: SuspectId) -> Self {
         Self::of(since, Some(suspect))
     }
@@ -46,13 +61,13 @@ impl Seat {
         self.0.suspect
     }
 
-    /// Notes that something has arrived from the process.
+    /// Notes that data has just arrived from the process.
     pub(in crate::transport) fn note_received(&self) {
         let after_ms = self.0.since.elapsed().as_millis() as u64;
         self.0.received_after_ms.store(after_ms, Ordering::Relaxed);
     }
 
-    /// Resolves when the connections must close.
+    /// Resolves when the seat is revoked, and its connections must therefore close.
     pub(in crate::transport) fn revoked(&self) -> impl Future<Output = ()> + Send + use<> {
         let revocation = self.0.revocation.clone();
         async move {
@@ -63,11 +78,12 @@ impl Seat {
         }
     }
 
+    /// When data last arrived from the process, or the seat's start if none has.
     pub(super) fn received_at(&self) -> Instant {
         self.0.since + Duration::from_millis(self.0.received_after_ms.load(Ordering::Relaxed))
     }
 
-    /// Whether the process has a connection that may stay open.
+    /// Whether a connection or a handshake holds the seat, and the seat is not revoked.
     pub(super) fn is_taken(&self) -> bool {
         Arc::strong_count(&self.0) > 1 && !self.0.revocation.is_final.load(Ordering::SeqCst)
     }

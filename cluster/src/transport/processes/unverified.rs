@@ -1,27 +1,36 @@
-//! The alert about copies that may have served as a second cluster.
+//! Keeps the alerts about clones that may have served in a split brain.
 //!
-//! Such a copy says that it has granted keys without its peers, and no checksum reaches its log.
-//! The alert outlasts the copy, because the keys that it may hold are still missing afterwards.
+//! Suppose that the old hosts of nodes 2 and 3 boot, reach only each other, and serve requests as a
+//! separate cluster. Later one of them reaches node 1, which fences it. The clone reports that it
+//! has granted keys since it started without one of its peers. Node 1 tries to check that against
+//! its own log checksums, but they may no longer reach back to the end of the clone's log. Node 1
+//! then keeps serving, and raises an alert.
+//!
+//! The alert remains after the clone has stopped, because this cluster still lacks any keys that
+//! the clone has granted. It is kept in memory, until an operator dismisses it or this process
+//! ends.
 
 use serde::{Deserialize, Serialize};
 
 use super::{DUPLICATES_MAX, Processes, SuspectId};
 use crate::types::NodeId;
 
-/// A fenced process whose grants a node could not compare with those of its cluster.
+/// A fenced process that may have granted keys in a split brain. A node could not compare the
+/// process's log with its own to find out.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UnverifiedCopy {
-    /// The node whose data directory it has.
+    /// The node whose data directory the process has.
     pub node: NodeId,
-    /// Its peer address.
+    /// The process's peer address.
     pub address: String,
     /// The node that has raised the alert.
     pub witness: NodeId,
 }
 
 impl Processes {
-    /// Names the `suspect`, or else the accepted process of `peer`, for an operator.
+    /// The address that names a process for an operator: the address of `suspect` if one is given,
+    /// and otherwise the address of the process that this node accepts for `peer`.
     pub(crate) fn address_of(&self, peer: NodeId, suspect: Option<SuspectId>) -> String {
         let state = self.lock();
         let address = match suspect {
@@ -46,12 +55,13 @@ impl Processes {
         }
     }
 
-    /// The copies that this process has reported, and that no operator has dismissed.
+    /// The alerts that this process has raised, and that no operator has dismissed.
     pub(crate) fn unverified_copies(&self) -> Vec<UnverifiedCopy> {
         self.lock().unverified.iter().cloned().collect()
     }
 
-    /// Operator override: the reported copies hold no key that the cluster needs.
+    /// Clears the alerts, because an operator has declared with `accept-divergence` that the
+    /// reported clones hold no key that the cluster needs.
     pub(crate) fn dismiss_unverified(&self) {
         self.lock().unverified.clear();
     }
