@@ -1,20 +1,54 @@
-//! Keeps replicas whose stored state cannot be trusted out of their Raft groups.
+//! Keeps a replica out of its Raft group while its stored state cannot be trusted.
 //!
-//! Raft assumes that a node never forgets a vote or an acknowledged entry. An older copy of a data
-//! directory breaks that assumption, and only other nodes can notice. So every pair of nodes
-//! exchanges a [`Report`] before any Raft request, and periodically afterwards.
+//! Raft assumes that a node never forgets a vote or an acknowledged entry. Suppose that nodes 1 and
+//! 2 commit a claim while node 3 lags, and node 2 is then restored from yesterday's disk snapshot.
+//! Nodes 2 and 3 are now a majority without that claim, so they could elect a leader and grant the
+//! same key again. We call this a *rollback* of node 2.
 //!
+//! Node 2 cannot notice the rollback, because its disk is consistent in itself. Only a *witness*
+//! can: a peer that saw the newer state, here node 1. So every pair of nodes exchanges a [`Report`]
+//! before any Raft request, and about once a second afterwards. When a report reveals a rollback,
+//! the node *fences* itself: it durably marks all of its replicas as rolled back. A fenced replica
+//! neither votes nor serves clients until it has caught up from a leader. This use of the word is
+//! unrelated to the fence number of a grant.
+//!
+//! The same reports carry checksums, which reveal replicas that disagree on committed state.
+//! [`Fault`] lists the three reasons to exclude a replica.
+//!
+//! # Startup
+//!
+//! `node::witness` sends the reports, and takes a starting node through three stages:
+//!
+//! 1. *Accepted*: the peers have had their chance to reject this process as the duplicate of a
+//!    running one (`transport::processes`). Reports may now be exchanged.
+//! 2. *Verified*, for each peer separately: the node has checked its disk against the peer's
+//!    report, and the peer has durably stored a serial number that this process issued.
+//! 3. *Open*: every peer has verified the node, or the wait for it has timed out. Raft requests may
+//!    now be exchanged, but only with the peers that have verified the node.
+//!
+//! # Modules
+//!
+//! Detecting a rollback:
+//!
+//! - `report` is the message that two nodes exchange.
 //! - `ledger` is the durable state, with the serial numbers that reveal a rollback.
-//! - `acknowledged` reveals a rollback that is too short for those numbers.
-//! - `deferral` spares a slow disk the numbers that would protect nothing.
+//! - `acknowledged` reveals a rollback that is too short to show in the serial numbers.
+//! - `announced` protects the entries for which a follower may have responded to a client just
+//!   before it restarted.
+//! - `deferral` issues fewer serial numbers on a slow disk, while they would protect nothing.
+//!
+//! Acting on a rollback:
+//!
 //! - `gate` decides which Raft requests a replica may send and serve.
-//! - `rejoin` brings a rolled-back replica back.
-//! - `probation` keeps a rolled-back copy from fencing its original.
-//! - `forks` finds out whether copies have served as a second cluster.
-//! - `announced` protects the entries that a restarted follower may have answered for.
+//! - `rejoin` brings a rolled-back replica back into its group.
+//! - `probation` keeps a fenced clone of a disk from getting the real node fenced.
+//!
+//! Replicas that disagree:
+//!
 //! - `divergence` finds replicas that disagree on committed state, which is what a rollback without
 //!   a witness leads to.
 //! - `dispute` lets a majority outvote a replica whose records are damaged.
+//! - `forks` finds out whether cloned disks have served as a separate cluster, in a split brain.
 
 mod acknowledged;
 mod announced;
@@ -82,53 +116,67 @@ pub(crate) enum Fault {
 
 /// The integrity state of one node, shared by its replicas.
 pub(crate) struct Integrity {
-    /// Stores the ledger in its vote slot, so that it is synced, and rolled back, with the logs.
+    /// The node's own part of the write-ahead log. The ledger is stored in its slot for a Raft
+    /// vote, so that the ledger is synced, and rolled back, together with the replicas' logs.
     log: ShardLog,
     state: Mutex<State>,
-    /// Held from detecting a rollback until it is fenced, so that two witnesses fence it once.
+    /// Held from the check for a rollback until the node is fenced. If two peers report the same
+    /// rollback at once, the node is then fenced only once.
     fencing: Mutex<()>,
 }
 
 struct State {
+    /// The only part of this state that survives a restart.
     ledger: Ledger,
     /// One more than the highest shard ID that this process has seen.
     shards: u16,
     sessions: BTreeMap<NodeId, Session>,
-    /// Whether all peers have had their chance to reject this process as a duplicate. The serial
-    /// numbers of a copy would fence its original.
+    /// Whether all peers have had their chance to reject this process as a duplicate. Until then it
+    /// exchanges no reports: if it runs on a cloned disk, peers would store its serial numbers, and
+    /// those numbers would fence the real node.
     is_accepted: bool,
     /// Whether all peers have had their chance to report a rollback since the process started.
     open: bool,
-    /// Since when rolled-back replicas have refused requests.
+    /// When this process last fenced the node, or else when it started. Rolled-back replicas have
+    /// refused Raft requests since then.
     fenced_at: Instant,
-    /// The entry that each rolled-back replica must apply, once it has found a leader.
+    /// For each rolled-back replica that has found a leader: the entry that the replica must apply
+    /// before it votes again.
     targets: BTreeMap<ShardId, LogId>,
+    /// By group: whether each peer's replica has the same state as the replica here.
     verdicts: BTreeMap<ShardId, Verdicts>,
-    /// The peers whose last report said that their records differ from a replica here.
+    /// The peers whose last report said that their records of a shard differ from the records here.
     accusers: BTreeSet<(ShardId, NodeId)>,
     announcements: Announcements,
-    /// The shards in which this process has found a second cluster.
+    /// The shards that this process has stopped because it found a split brain.
     forks: BTreeSet<ShardId>,
     /// When an operator last overrode a divergence.
     accepted_divergence_at: Option<Instant>,
-    /// Whether this process has logged that it keeps its account from a peer.
+    /// Whether [`Integrity::withhold_self_report`] has logged its error, which it does only once.
     has_withheld_self_report: bool,
-    /// The peers whose last report said that they have stopped a replica because of this node.
+    /// The peers whose last report said that they have stopped their replica of a shard as
+    /// diverged, and that the replica here must stop too.
     stopped: BTreeSet<(ShardId, NodeId)>,
 }
 
-/// The exchange with one peer since this process started.
+/// The state of the exchange with one peer, since this process started or was last rejected.
 #[derive(Default)]
 struct Session {
-    /// Only synced numbers are sent; otherwise a crash would look like a rollback.
+    /// The serial numbers that are synced to disk. Reports carry only these. If a peer stored a
+    /// number that a crash then erased here, the crash would look like a rollback.
     durable: Serials,
+    /// The first number that this session issued. A peer that has stored this number, or a later
+    /// one, has recorded this start.
     first_issued: Option<u64>,
-    /// The peer has checked this directory and durably recorded this start, or is too old to.
+    /// Whether this data directory has been checked against the peer's report, and the peer has
+    /// durably recorded this start. Also set if the peer's release is too old to send reports.
     verified: bool,
     deferral: Option<Deferral>,
-    /// Since when the peer has been fenced and could have taken part.
+    /// Since when the peer, which has been fenced, could have taken part in the cluster without
+    /// interruption. See [`probation`].
     on_probation_since: Option<Instant>,
-    /// By group: the last entry that this node acknowledged to the peer before a known rollback.
+    /// By group: the last entry that this node acknowledged to the peer before a rollback that is
+    /// already known. Its loss must not fence the node again. See [`acknowledged`].
     written_off: BTreeMap<ShardId, LogId>,
 }
 
@@ -165,8 +213,10 @@ impl Integrity {
         Ok(Arc::new(Self { fencing: Mutex::default(), log, state: Mutex::new(state) }))
     }
 
-    /// Notes that the cluster has shards with IDs below `count`. While the metadata is rolled back,
-    /// this node may have forgotten a replica of any of them.
+    /// Notes that the cluster has shards with IDs below `count`.
+    ///
+    /// While the metadata replica is rolled back, each added shard is fenced too. The old disk may
+    /// predate that shard, so this node may have had a replica of it and forgotten its votes.
     pub(crate) fn add_shards(&self, count: u16) {
         let added = {
             let mut state = self.lock();
@@ -180,7 +230,7 @@ impl Integrity {
         self.update(|state| state.ledger.rolled_back.extend(added));
     }
 
-    /// Builds the report for `peer` on this node's `replicas`.
+    /// Builds the report that tells `peer` about this node's `replicas`.
     pub(crate) fn report(&self, peer: NodeId, replicas: &[Replica]) -> Report {
         let (mut groups, mut evidence) = (BTreeMap::new(), BTreeMap::new());
         let mut announced = BTreeMap::new();
@@ -199,10 +249,13 @@ impl Integrity {
         Report { serials, groups, evidence, announced, has_granted_unverified }
     }
 
-    /// Builds a report that fences the sender of `report`, unless that shows it to be fenced.
+    /// Builds a report that makes a process of `peer` fence itself, by showing it a serial number
+    /// that it has not issued. Returns `None` if the process's own `report` shows that it has been
+    /// fenced already.
     ///
-    /// Until then it gets no other report, because each one that it takes makes it issue a number.
-    /// It would overtake this witness that way, and look like the original at its next start.
+    /// Until it is fenced, the process must get no ordinary report, because each report makes it
+    /// issue a new serial number. Its numbers would overtake the one that this node has stored, and
+    /// at its next start it would pass for the real node.
     pub(crate) fn fence_for(&self, peer: NodeId, report: &Report) -> Option<Report> {
         let serials = self.durable_serials(peer);
         let is_fenced = serials.is_raised(report.serials.issued);
@@ -213,8 +266,11 @@ impl Integrity {
         self.lock().sessions.get(&peer).map(|session| session.durable).unwrap_or_default()
     }
 
-    /// Checks this node against a peer's report and durably advances their serial numbers. A peer
-    /// of any `status` is a witness, but only a current one has its number and its state count.
+    /// Checks this node against a peer's report, fences it if the report reveals a rollback, and
+    /// durably advances the serial numbers.
+    ///
+    /// A peer of any `status` can reveal a rollback of this node. But the peer's own serial number
+    /// is stored, and its checksums are compared, only if it is [`SenderStatus::Current`].
     pub(crate) async fn receive(
         &self,
         peer: NodeId,
@@ -242,8 +298,8 @@ impl Integrity {
         self.store_serials(peer, serials, replicas.iter().map(Replica::status).collect()).await
     }
 
-    /// Durably stores the numbers `received` from `peer`, and issues the next unless that is
-    /// [deferred](Deferral).
+    /// Durably stores the serial number `received` from `peer`, and issues the next number to that
+    /// peer unless a [`Deferral`] applies. Also notes whether the peer has now verified this node.
     async fn store_serials(
         &self,
         peer: NodeId,
@@ -257,6 +313,7 @@ impl Integrity {
             let is_deferred = session.verified
                 && session.deferral.as_ref().is_some_and(|deferral| deferral.holds_for(&replicas));
             let is_witnessed = session.durable.witnessed >= received.issued;
+            // Skip the sync if there is no number to issue or store, and the ledger is unchanged.
             if is_deferred && is_witnessed && self.log.vote() == Some(state.ledger.encode().into())
             {
                 return Ok(());
@@ -286,15 +343,19 @@ impl Integrity {
         Ok(())
     }
 
-    /// Compares a replica with the one on `peer`. The caller then stores the ledger.
+    /// Compares `replica` with the replica of the same group on `peer`. Different logs stop
+    /// `replica`, and different results of the same log start a [`dispute`].
+    ///
+    /// A dispute is changed only in memory, so the caller must store the ledger afterwards.
     fn compare(&self, replica: &Replica, peer: NodeId, report: &Report) {
         let (shard, checksums) = (replica.shard, &replica.position.checksums);
         let (group, evidence) = (report.groups.get(&shard.0), report.evidence.get(&shard.0));
         let theirs = group.and_then(|group| group.checksum);
         let comparison = theirs.and_then(|it| checksums.compare(it, evidence.map(|it| it.log)));
 
-        // Two stopped replicas name each other, and the operator overrides them one after the
-        // other. So only the first report of a stop counts.
+        // Two diverged replicas each report that the other must stop, and the operator overrides
+        // them one after the other. If every report counted, the replica that is still stopped
+        // would stop the overridden one again. So only the first report of a stop counts.
         let has_just_stopped = match group.is_some_and(|group| group.diverged) {
             true => self.lock().stopped.insert((shard, peer)),
             false => {
@@ -306,6 +367,8 @@ impl Integrity {
             return replica.gate.diverge(peer);
         }
         let (own, voter_sets) = (replica.node(), replica.progress().voter_sets);
+        // A replica without a checksum has no applied state, as when it was emptied for a rebuild.
+        // Earlier verdicts between the two replicas then no longer apply.
         let is_emptied = theirs.is_none() || checksums.latest().is_none();
         let mut state = self.lock();
         let State { ledger, verdicts, accusers, .. } = &mut *state;
@@ -333,7 +396,9 @@ impl Integrity {
         }
     }
 
-    /// If the replica of `shard` is disputed: the peers that know of their difference from it.
+    /// If the replica of `shard` is disputed: the peers that have reported that their records
+    /// differ from its records. `node::rebuild` empties the replica once one of these peers leads
+    /// the shard.
     pub(crate) fn accusers(&self, shard: ShardId) -> Vec<NodeId> {
         let state = self.lock();
         if !matches!(state.ledger.fault(shard), Some(Fault::Disputed(_))) {
@@ -342,14 +407,19 @@ impl Integrity {
         state.accusers.iter().filter(|(id, _)| *id == shard).map(|(_, peer)| *peer).collect()
     }
 
-    /// Notes that a replica was emptied. A dispute lasts until a majority confirms its new records.
+    /// Forgets the comparisons of a replica that has been emptied. Its dispute remains until a
+    /// majority confirms its new records.
     pub(crate) fn forget_verdicts(&self, shard: ShardId) {
         let mut state = self.lock();
         state.verdicts.remove(&shard);
         state.accusers.retain(|(id, _)| *id != shard);
     }
 
-    /// Fences every group, even those without a replica here: the metadata was rolled back too.
+    /// Marks every group as rolled back, and raises this node's serial numbers above `witnessed`,
+    /// which is the number that a peer has reported, or 0 if there is no report.
+    ///
+    /// This includes the groups without a replica here. The metadata was rolled back too, so this
+    /// node cannot know which replicas it had.
     fn fence(&self, witnessed: u64) {
         #[cfg(feature = "testing")]
         assert!(
@@ -361,19 +431,23 @@ impl Integrity {
             state.fenced_at = clock::now();
             state.targets.clear();
 
-            // No peer may lead this node before it has stored a raised number. See `acknowledged`.
+            // Each peer must store one of the raised numbers, and so verify this node again, before
+            // it may lead this node. The module `acknowledged` relies on that.
             state.sessions.values_mut().for_each(|session| session.verified = false);
         });
         metrics::counter!(metric_names::ROLLBACKS).increment(1);
     }
 
-    /// Whether this node was fenced, and has not even caught up with the metadata since.
+    /// Whether this node has been fenced, and its metadata replica has not caught up since.
     pub(crate) fn is_rolled_back(&self) -> bool {
         self.lock().ledger.rolled_back.contains(&ShardId::META.0)
     }
 
-    /// Notes that `peer` runs a release without reports. Returns `false`, and excludes the peer, if
-    /// it has reported before: only an older copy of its directory opens with that release.
+    /// Notes that `peer` runs a release that is too old to exchange reports, and admits it
+    /// unchecked.
+    ///
+    /// Returns `false`, and excludes the peer, if the peer has sent reports before. The old release
+    /// cannot open an upgraded data directory, so the peer must be running on an older copy.
     pub(crate) fn admit_legacy(&self, peer: NodeId) -> bool {
         let mut state = self.lock();
         let verified = !state.ledger.peers.contains_key(&peer);
@@ -381,12 +455,13 @@ impl Integrity {
         verified
     }
 
-    /// Whether the startup exchange with `peer` is complete.
+    /// Whether `peer` has verified this node, which completes the startup exchange with that peer.
     pub(crate) fn is_verified(&self, peer: NodeId) -> bool {
         self.lock().is_verified(peer)
     }
 
-    /// Allows reports to and from peers.
+    /// Allows reports to and from peers. Call this once the peers have had their chance to reject
+    /// this process as a duplicate.
     pub(crate) fn accept_process(&self) {
         self.lock().is_accepted = true;
     }
@@ -396,8 +471,8 @@ impl Integrity {
         self.lock().is_accepted
     }
 
-    /// Fences the data directory and returns to the state after a start, because a peer has
-    /// rejected this process in favour of another.
+    /// Fences the data directory and repeats the startup stages, because a peer has rejected this
+    /// process in favour of a different process with the same node ID.
     pub(crate) fn start_over(&self) {
         let is_fenced = {
             let State { ledger, shards, targets, .. } = &*self.lock();
@@ -431,12 +506,14 @@ impl Integrity {
         self.lock().open
     }
 
-    /// Operator override: rolled-back replicas vote again with the state that they have.
+    /// The operator's override `accept-rollback`: rolled-back replicas vote again with the state
+    /// that they have.
     pub(crate) fn accept_rollback(&self) {
         self.update(|state| state.ledger.rolled_back.clear());
     }
 
-    /// Operator override: diverged replicas serve again with the state that they have.
+    /// The operator's override `accept-divergence`: diverged and disputed replicas serve again with
+    /// the state that they have.
     pub(crate) fn accept_divergence(&self) {
         self.update(|state| {
             state.ledger.diverged.clear();
@@ -447,9 +524,11 @@ impl Integrity {
         });
     }
 
-    /// Changes the state and queues the ledger behind all earlier log writes. Callers need not
-    /// wait for the sync: later votes and entries are ordered after it, and a failure stops the
-    /// node.
+    /// Changes the state, and queues a write of the ledger behind all earlier log writes. The
+    /// result resolves when that write is synced.
+    ///
+    /// A caller need not wait for the sync: later votes and entries are written after the ledger,
+    /// and a failed write stops the node.
     fn update(&self, change: impl FnOnce(&mut State)) -> oneshot::Receiver<io::Result<()>> {
         let (sender, synced) = oneshot::channel();
         let mut state = self.lock();
@@ -465,14 +544,16 @@ impl Integrity {
 }
 
 impl Fault {
-    /// Whether a replica in this state has a log and a vote that its group can rely on.
+    /// Whether a replica with this `fault` has a log and a vote that its group can rely on. A
+    /// disputed replica has, because only its records are in doubt.
     fn allows_raft(fault: Option<Self>) -> bool {
         matches!(fault, None | Some(Self::Disputed(_)))
     }
 }
 
 impl State {
-    /// Whether the replica of `shard` may exchange Raft requests with the one on `peer`.
+    /// Whether the replica of `shard` may exchange Raft requests with the replica on `peer`. This
+    /// node must be open, the peer must have verified it, and the two must not be known to differ.
     fn trusts(&self, shard: ShardId, peer: NodeId) -> bool {
         let verdict = self.verdicts.get(&shard).and_then(|all| all.of(peer));
         self.open && self.is_verified(peer) && verdict.is_none_or(|verdict| verdict.agrees)

@@ -1,11 +1,19 @@
-//! Detects a rollback that is too short for the serial numbers, by the entries that it has lost.
+//! Detects a rollback that is too short to show in the serial numbers, by the entries that it lost.
 //!
-//! A leader reports the last entry that a node has acknowledged, and keeps reporting a lost one
-//! until it has sent it again. It sends nothing while the node is on probation. If each such report
-//! counted, it would fence the node again as soon as an operator had accepted the rollback.
+//! Serial numbers advance about once a second. Suppose that node 2's disk is copied, node 2
+//! acknowledges entry 90 a moment later, and it then restarts from the copy. Its serial numbers may
+//! still be up to date, although entry 90 is gone. So a leader also reports the last committed
+//! entry that the receiver has acknowledged. A starting node that lacks that entry fences itself.
 //!
-//! A fenced node acknowledges nothing to a peer before that peer has stored one of its raised
-//! numbers. Whatever a peer reports without such a number was therefore lost in a known rollback.
+//! The same loss must not fence the node twice. The leader keeps reporting entry 90 until it has
+//! sent that entry again, and it sends nothing while node 2 is on [probation](super::probation). If
+//! each of those reports counted, node 2 would be fenced again as soon as an operator had accepted
+//! the rollback.
+//!
+//! The serial numbers tell an old loss from a new one. A fenced node raises its numbers, and
+//! acknowledges nothing to a peer until that peer has stored a raised number. So if a report
+//! carries no raised number, its entry was acknowledged before a rollback that is already known.
+//! The node *writes off* that entry, and no longer checks for it.
 
 use std::io;
 
@@ -36,7 +44,9 @@ impl Integrity {
         Ok(has_lost)
     }
 
-    /// The acknowledged entry of `shard` in `report`, unless its loss would be no news.
+    /// The entry of `shard` that `report` says this node has acknowledged, if the log must be
+    /// checked for it. `None` if the entry is written off, or if `peer` has already verified this
+    /// node.
     pub(super) fn unchecked_acknowledgement(
         &self,
         peer: NodeId,
@@ -48,7 +58,8 @@ impl Integrity {
         let predates_rollback = state.ledger.predates_rollback(report.serials.witnessed);
         let session = state.sessions.entry(peer).or_default();
 
-        // The report that ends the probation repeats this entry, beside a raised number.
+        // Remember the entry, because the report that ends the probation repeats it. That report
+        // carries a raised number, so the entry would otherwise look like a new loss.
         if predates_rollback {
             session.written_off.insert(shard, acknowledged);
         }
@@ -66,7 +77,8 @@ impl Replica {
         matched.min(metrics.last_applied)
     }
 
-    /// Whether this replica lacks a committed entry that it `acknowledged` and never dropped.
+    /// Whether this replica lacks a committed entry that it has `acknowledged`. Entries that it
+    /// dropped on purpose, when it left its group, do not count as lost.
     async fn has_lost(&self, acknowledged: Option<LogId>) -> io::Result<bool> {
         let mut log = LogStore::new(self.log.clone());
         Ok(acknowledged > log.get_log_state().await?.last_log_id.max(log.dropped()?))

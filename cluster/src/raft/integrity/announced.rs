@@ -1,12 +1,20 @@
-//! Keeps a restarted follower from electing a leader that lacks what the follower has answered.
+//! Keeps a restarted follower from electing a leader that lacks an entry which a client has seen.
 //!
-//! A follower [answers](crate::raft::answers) for an entry before its leader has the
-//! acknowledgement. If it then starts from a copy without that entry, nothing proves the rollback:
-//! a crash before the entry arrived looks the same. So there is no alarm. The leader reports what
-//! it has announced, and the follower supports no shorter log, not even its own.
+//! Between regions, a leader *announces* each entry that it has synced to the followers that
+//! forwarded its commands. Such a follower may then [respond](crate::raft::answers) to its client
+//! before the leader has received the follower's acknowledgement.
 //!
-//! That witness has the entry, so it can always be elected. If it stays unreachable, the follower
-//! votes again, because an ordinary crash must not leave a majority without a leader for ever.
+//! Suppose that node 2 responds for entry 90 in this way, and then restarts from a copy of its disk
+//! without that entry. Nothing proves the rollback, because a crash just before the entry arrived
+//! looks the same. So node 2 is not fenced, and no alarm is raised. But if node 2 helped to elect a
+//! node without entry 90, the key in that entry could run again.
+//!
+//! The leader therefore reports the last entry that it has announced to node 2, and node 2 votes
+//! for no log that is less recent, not even its own. Here the *witness* is the node that sent that
+//! report. It has the entry, so node 2 can always vote for it.
+//!
+//! If the witness stays unreachable for [`WITNESS_TIMEOUT`], node 2 votes freely again. Otherwise
+//! an ordinary crash could leave a majority without a leader for ever.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -20,16 +28,19 @@ use crate::raft::log_store::LogStore;
 use crate::raft::types::LogId;
 use crate::types::{NodeId, ShardId};
 
-/// How long votes stay withheld after the witness's last report. This outlasts its restart.
+/// How long an announcement restricts votes after the witness last reported it. This is long enough
+/// for the witness to restart.
 const WITNESS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What was announced to earlier processes of this node, by group and witness.
+/// The entries that were announced to this node before it restarted, by group and witness.
 #[derive(Default)]
 pub(super) struct Announcements(BTreeMap<(ShardId, NodeId), Announcement>);
 
 struct Announcement {
     entry: LogId,
+    /// When the witness last reported this entry or a later one.
     reported_at: Instant,
+    /// Whether this node has logged that it lacks the entry.
     is_logged: bool,
 }
 
@@ -42,10 +53,13 @@ impl Announcements {
 }
 
 impl Integrity {
-    /// Takes the announcements in a report. Call this before the report can verify `witness`.
+    /// Records the announcements in a report from `witness`.
+    ///
+    /// Call this before the report's serial numbers are stored. They may complete the startup
+    /// exchange, after which this function records no new entries.
     pub(super) fn note_announcements(&self, witness: NodeId, report: &Report) {
         let mut state = self.lock();
-        // Later announcements are for this process, which has forgotten nothing.
+        // After the startup exchange, announcements go to this process, which has lost nothing.
         let is_starting = !state.is_verified(witness);
 
         for (shard, entry) in &report.announced {
@@ -68,7 +82,7 @@ impl Integrity {
         }
     }
 
-    /// Drops the announcements that `replicas` have caught up with, or whose witness is gone.
+    /// Drops each announcement whose entry the replica now has, or whose witness has timed out.
     pub(crate) fn review_announcements(&self, replicas: &[Replica]) {
         if self.lock().announcements.0.is_empty() {
             return;
@@ -104,7 +118,9 @@ impl Integrity {
 }
 
 impl Replica {
-    /// The last entry that `peer` may have answered for, if this replica can be elected with it.
+    /// The last entry that this replica has announced to `peer`, and for which `peer` may therefore
+    /// have responded to a client. `None` if this replica could not be elected with that entry,
+    /// because `peer` might then have nobody to vote for.
     pub(super) fn announced_to(&self, peer: NodeId) -> Option<LogId> {
         let entry = self.announcer.latest_to(peer)?;
         // A later leader may have removed the entry, which was then never committed.
@@ -112,8 +128,9 @@ impl Replica {
         is_electable.then_some(entry)
     }
 
+    /// The ID of the last entry in this replica's log, even if that entry has been purged.
     fn log_end(&self) -> Option<LogId> {
-        // Only applied entries are purged.
+        // Only applied entries are purged, so the last applied entry covers a fully purged log.
         let last_entry = LogStore::new(self.log.clone()).last_entry();
         last_entry.max(self.raft.metrics().borrow_watched().last_applied)
     }

@@ -1,14 +1,20 @@
 //! Decides by majority between replicas that applied the same log with different results.
 //!
-//! One of them has damaged records, and neither knows which. So:
+//! Suppose that node 3 has silently lost a record. A retry of that key enters the log. Node 1 finds
+//! the record and grants nothing, but node 3 grants the key again, so their checksums differ. One
+//! of the two has damaged records, and neither knows which. That is a *dispute*:
 //!
-//! 1. Both stop serving clients and sending snapshots, durably, and exchange no Raft requests with
-//!    each other. Their logs are intact, so both keep working with the other replicas. A lagging
-//!    third replica can therefore catch up, and applies the entries to its own records.
-//! 2. A replica serves again once a majority of the voters has had its state at or after the index
-//!    of the difference. A damaged replica ends up different from all others, and is rebuilt.
+//! 1. Both replicas stop serving clients and sending snapshots, even after a restart, and they
+//!    exchange no Raft requests with each other. Their logs are intact, so both keep replicating
+//!    with the remaining replicas. If node 2 lags, it can therefore catch up, and it applies the
+//!    entries to its own records.
+//! 2. A replica serves again once a majority of the voters, itself included, has had the same state
+//!    as it, at or after the index of the difference. Here node 2 confirms node 1. Node 3 ends up
+//!    different from all other replicas, and `node::rebuild` rebuilds it.
 //!
-//! Only the replica that is ahead can compare two states, so it sends the other its [`Verdict`].
+//! Two states can be compared only at the same log index. A report carries only its sender's latest
+//! checksum, so the replica that is behind has nothing to compare that with. The replica that is
+//! ahead makes the comparison from its history, and sends the result as a [`Verdict`].
 
 use std::collections::BTreeMap;
 
@@ -20,17 +26,19 @@ use crate::types::NodeId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Verdict {
     pub(super) index: u64,
+    /// Whether the two replicas had the same state after the entry at `index`.
     pub(super) agrees: bool,
 }
 
-/// A difference from `peer` that no majority has decided in this replica's favour.
+/// A difference from `peer` at the log position `index`, which no majority has decided in this
+/// replica's favour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Dispute {
     index: u64,
     pub(super) peer: NodeId,
 }
 
-/// What one replica knows about the other replicas of its group.
+/// How one replica compares with each other replica of its group.
 #[derive(Debug, Default)]
 pub(super) struct Verdicts(BTreeMap<NodeId, Verdict>);
 
@@ -39,7 +47,9 @@ impl Verdicts {
         self.0.get(&peer).copied()
     }
 
-    /// Keeps the latest agreement, or else the earliest difference since then.
+    /// Records a comparison with `peer`. Keeps the latest agreement, or else the earliest
+    /// difference since that agreement. Later reports of the same difference thus do not move the
+    /// index that a majority must confirm.
     pub(super) fn add(&mut self, peer: NodeId, new: Verdict) {
         let known = self.0.entry(peer).or_insert(new);
         let supersedes = match (new.agrees, known.agrees) {
@@ -52,12 +62,16 @@ impl Verdicts {
         }
     }
 
-    /// Forgets `peer`, because one of the two replicas has been emptied.
+    /// Forgets the comparison with `peer`, because one of the two replicas has been emptied.
     pub(super) fn forget(&mut self, peer: NodeId) {
         self.0.remove(&peer);
     }
 
-    /// The dispute that keeps the replica on node `own` from serving, given the `previous` one.
+    /// The dispute that keeps the replica on node `own` from serving, if there is one.
+    ///
+    /// It is the latest of the known differences and the `previous` dispute, which may have been
+    /// stored before a restart. It ends once a majority of each of the `voter_sets` confirms this
+    /// replica's state. There are two sets during a membership change.
     pub(super) fn dispute(
         &self,
         previous: Option<Dispute>,

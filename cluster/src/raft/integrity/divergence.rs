@@ -1,12 +1,19 @@
 //! Finds replicas that disagree on committed state, without reading any record.
 //!
-//! Records are a function of the log, so two checks on the history cover them: a follower compares
-//! what a leader sends with what it has applied, and peers compare checksums of the state machine's
-//! counters at the same log index. The second also finds equal entries that were decided
-//! differently, for example because a record was missing.
+//! Suppose that nodes 2 and 3 are both restored from snapshots while node 1, which has the newer
+//! state, is down. They elect a leader and commit new entries. When node 1 returns, its entry 90
+//! and their entry 90 hold different claims. Raft assumes that this cannot happen.
 //!
-//! Different logs stop both replicas, because each may hold keys that the other lacks. Different
-//! results of the same log are a [dispute](super::dispute).
+//! Records are determined by the log, so two checks on a replica's history are enough:
+//!
+//! - A follower checks whether the entries that a leader sends [contradict](contradicts) the
+//!   entries that it has applied.
+//! - Peers compare [`Checksums`] of their state machines' counters, such as the number of grants,
+//!   at the same log index. This also finds equal entries that had different results, for example
+//!   because one replica had lost a record.
+//!
+//! If the logs differ, both replicas stop, because each may hold keys that the other lacks. If the
+//! same log had different results, the replicas are in a [dispute](super::dispute).
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -18,12 +25,14 @@ use super::dispute::Verdict;
 use crate::raft::types::LogId;
 use crate::types::NodeId;
 
-/// How many entries apart two replicas can be and still be compared.
+/// How many checksums a replica keeps, and so how many entries apart two replicas can be and still
+/// be compared.
 const HISTORY: usize = 2048;
 
-/// How many entries without a command, and how many terms, an idle second cluster is assumed to
-/// have at most. Each of its elections adds one of both.
+/// The most *empty* entries, which hold no command, that an idle cluster of clones is assumed to
+/// have added to its log. Each of its elections adds one.
 const EMPTY_ENTRIES_MAX: u64 = 16;
+/// The most terms by which the elections of an idle cluster of clones are assumed to have advanced.
 const TERMS_MAX: u64 = 64;
 
 /// A checksum of a state machine after the entry at `index`.
@@ -33,29 +42,35 @@ pub(super) struct Checksum {
     value: u64,
 }
 
-/// A checksum of the log at the same index. It does not depend on any record.
+/// A checksum that identifies the log at the index of a [`Checksum`]. It covers the entry's leader
+/// and the shard time, and depends on no record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LogChecksum(u64);
 
 /// How a peer's state relates to this replica's at the same index.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Comparison {
+    /// The logs are the same. The verdict says whether the states are too.
     SameLog(Verdict),
-    /// The states differ, and so do the logs or the peer's release does not say.
+    /// The states differ, and either the logs differ too or the peer's release sends no checksum of
+    /// its log.
     Forked,
 }
 
-/// How the log of a copy relates to this replica's.
+/// How the log of a clone relates to this replica's log. See [`forks`](super::forks).
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum LogRelation {
-    /// This replica has all of its entries, or lacks only empty ones at the end.
+    /// This replica has all of the clone's entries, or lacks only empty entries beyond its own end.
     Shared,
-    /// It has entries of its own, but all are empty.
+    /// The clone has entries that differ from this replica's, but all of them are empty.
     ForkedWithoutWrites,
+    /// The clone has entries that differ from this replica's, and they cannot be explained by
+    /// elections alone.
     ForkedWithWrites,
-    /// It ends at this index, which this replica has not reached.
+    /// The clone's log ends at this index, which this replica has not reached.
     Ahead(u64),
-    /// It ends before the checksums that this replica has kept.
+    /// The logs cannot be compared. This replica's checksums do not reach back far enough, or the
+    /// clone has sent no checksum of its log.
     Forgotten,
 }
 
@@ -63,11 +78,13 @@ pub(super) enum LogRelation {
 #[derive(Clone, Copy, Debug)]
 struct Applied {
     checksum: Checksum,
+    /// The term and the node ID of the leader that proposed the entry.
     leader: [u64; 2],
+    /// The shard time after the entry.
     time_ms: u64,
 }
 
-/// A replica's most recent checksums, in index order.
+/// A replica's most recent checksums, in index order. They are kept only in memory.
 #[derive(Debug, Default)]
 pub(in crate::raft) struct Checksums(Mutex<VecDeque<Applied>>);
 
@@ -76,7 +93,7 @@ fn mix(seed: u64, word: &u64) -> u64 {
 }
 
 impl LogChecksum {
-    /// `leader` is a term and a node.
+    /// `leader` is a term and a node ID, and `time_ms` is the shard time.
     fn of(leader: [u64; 2], time_ms: u64) -> Self {
         Self(leader.iter().chain([&time_ms]).fold(0, mix))
     }
@@ -87,7 +104,10 @@ impl Applied {
         LogChecksum::of(self.leader, self.time_ms)
     }
 
-    /// Whether `log` can result from empty entries after this one. Those change only the leader.
+    /// Whether appending only empty entries after this entry can result in the checksum `log`.
+    ///
+    /// An empty entry changes the leader, but not the shard time. So this tries each of the
+    /// `voters` as the leader, in this term and in each of the next [`TERMS_MAX`] terms.
     fn leads_to(&self, log: LogChecksum, voters: &[NodeId]) -> bool {
         let [term, _] = self.leader;
         (term..=term.saturating_add(TERMS_MAX)).any(|term| {
@@ -97,9 +117,11 @@ impl Applied {
 }
 
 impl Checksums {
-    /// Records the state after `applied`. The `counters` are part of the wire format: every release
-    /// must pass the same ones in the same order. `time_ms` is the shard time, which tells apart
-    /// logs whose entries have the same IDs.
+    /// Records the state after the entry `applied`.
+    ///
+    /// The `counters` are part of the wire format: every release must pass the same counters in the
+    /// same order. `time_ms` is the shard time, which tells two logs apart even if their entries
+    /// have the same IDs.
     pub(in crate::raft) fn record(&self, applied: LogId, time_ms: u64, counters: &[u64]) {
         let leader = [applied.leader_id.term, applied.leader_id.node_id];
         let value = leader.iter().chain(counters).fold(0, mix);
@@ -115,7 +137,8 @@ impl Checksums {
         self.lock().back().map(|applied| (applied.checksum, applied.log()))
     }
 
-    /// Compares a peer's checksums; `None` if this replica has none at their index.
+    /// Compares a peer's checksums with this replica's. `None` if this replica has no checksum at
+    /// the peer's index.
     pub(super) fn compare(&self, theirs: Checksum, log: Option<LogChecksum>) -> Option<Comparison> {
         let history = self.lock();
         let at = history.binary_search_by_key(&theirs.index, |own| own.checksum.index).ok()?;
@@ -125,10 +148,14 @@ impl Checksums {
         Some(if same_log { Comparison::SameLog(verdict) } else { Comparison::Forked })
     }
 
-    /// Classifies the log of a copy, whose leaders were among `voters`.
+    /// Classifies the log of a clone by its latest checksums, `theirs` and `log`. The clone's
+    /// leaders were among `voters`.
     ///
-    /// Near the oldest checksum, a copy's last write may be an earlier entry of this log. That
-    /// doubt counts against the copy, unless it `has_self_report` of its own to raise the alert.
+    /// Suppose that this replica's checksums begin at index 100, and the clone's entry 101 differs
+    /// from the one here. The clone may have served requests. It may also have only held elections
+    /// since entry 99, which this replica can no longer check. If the clone `has_self_report`, its
+    /// report can raise the alert, so the result is [`LogRelation::Forgotten`]. Otherwise the doubt
+    /// counts against the clone, and the result is [`LogRelation::ForkedWithWrites`].
     pub(super) fn relation(
         &self,
         theirs: Checksum,
@@ -141,7 +168,7 @@ impl Checksums {
             return LogRelation::Shared;
         }
 
-        // The entries after which the copy may have added only empty ones.
+        // The indexes at which the clone's last write can be, if only empty entries followed it.
         let origins = theirs.index.saturating_sub(EMPTY_ENTRIES_MAX)..=theirs.index;
         let needed = if has_self_report { *origins.start() } else { theirs.index };
         let history = self.lock();
@@ -168,7 +195,8 @@ impl Checksums {
     }
 }
 
-/// Whether no log can hold both entries. Within a log, leaders never decrease as the index grows.
+/// Whether no single log can hold both entries. Within a log, the leader ID never decreases as the
+/// index grows. For example, term 3 at index 4 contradicts term 2 at index 5.
 pub(in crate::raft) fn contradicts(a: LogId, b: LogId) -> bool {
     (a.index <= b.index && a.leader_id > b.leader_id)
         || (b.index <= a.index && b.leader_id > a.leader_id)

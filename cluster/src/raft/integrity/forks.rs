@@ -1,16 +1,30 @@
-//! Finds out whether copies have served as a second cluster.
+//! Finds out whether cloned disks have served as a separate cluster, in a split brain.
 //!
-//! Fencing such copies is not enough. They hold keys that the originals lack, so a retry would
-//! execute again there. The originals must stop too, until an operator decides. But copies that
-//! have only elected a leader must stop nobody, and their logs differ as well.
+//! Suppose that nodes 2 and 3 were moved by cloning their disks. Their old hosts boot again, reach
+//! only each other, form a majority, and grant a key. Later one of these clones reaches the real
+//! node 1. Fencing the clone is not enough: the real cluster lacks that key, so a retry would
+//! execute again there. The real cluster must stop the shard too, until an operator decides.
 //!
-//! [Checksums](super::divergence) tell the two cases apart while the logs are close. A former host
-//! is usually too far behind for that, so it also keeps its own account: a node that opens without
-//! one of its peers notes its fence counters, and reports whether they have changed since.
+//! But clones that have only elected a leader must not stop the real cluster, and their logs also
+//! differ from its log. There are two kinds of evidence to tell the cases apart.
 //!
-//! That account proves nothing, so it only raises an alert. The counters also change if the node
-//! serves in the real cluster before its disk is copied, or if the copy applies its log's tail.
-//! No better count would help: a witness that was down then sees what a second cluster shows it.
+//! # Checksums
+//!
+//! [Checksums](super::divergence) show whether the clone's own entries hold writes, and they can
+//! stop a shard. They work only while the end of the clone's log is close to the end of the log
+//! here. An old host is usually too far behind for that.
+//!
+//! # The clone's self-report
+//!
+//! A node that starts without one of its peers notes its *fence counters*, which are the latest
+//! fence numbers that its shards have given to grants. If the node is later fenced as a clone, it
+//! reports whether those counters have changed since. That flag is its *self-report*.
+//!
+//! The self-report proves nothing, so it only raises an alert. The counters also change in a
+//! harmless clone: the node may have served in the real cluster before its disk was cloned, or the
+//! clone may have applied the last entries of its log after it started. A more exact count would
+//! not help. To a peer that was down at the time, grants in the real cluster look the same as
+//! grants in a split brain.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -23,25 +37,31 @@ use crate::features::RELEASE_0_11;
 use crate::raft::Replica;
 use crate::types::NodeId;
 
-/// What the checksums of one shard say about a process whose numbers do not count.
+/// What the checksums of one shard say about a process whose serial numbers this node does not
+/// store, such as a clone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ForkCheck {
-    /// It has no writes of its own, or else the shard is now stopped.
+    /// Nothing is left to check: the process has no writes of its own, or the shard is now stopped.
     Decided,
-    /// It is ahead of this replica, so only a leader can decide.
+    /// The process's log is longer than this replica's. This replica may only be lagging, so the
+    /// check must be repeated once it has caught up or a leader has confirmed the end of the log.
     AwaitsLeader,
-    /// They do not reach back to the end of its log.
+    /// The checksums cannot tell, usually because they do not reach back to the end of the
+    /// process's log.
     OutOfReach,
 }
 
-/// A start that some peers have not verified. They may know a later state of this node.
+/// A start of this node that some peers have not verified. Those peers may know a later state of
+/// this node, so this process may be running on a clone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct UnverifiedStart {
+    /// The peers that have not verified this node since.
     absent: BTreeSet<NodeId>,
-    /// The sum of the replicas' fence counters at the earliest such start.
+    /// The sum of the replicas' fence counters at the earliest start that is still unverified.
     fences: u64,
 }
 
+/// The sum of the replicas' fence counters, which changes whenever one of them applies a grant.
 fn fences(replicas: &[Replica]) -> u64 {
     replicas
         .iter()
@@ -50,11 +70,11 @@ fn fences(replicas: &[Replica]) -> u64 {
 }
 
 impl Integrity {
-    /// Notes which of the `expected` peers have not verified this start. Call it before
-    /// [`Integrity::open`].
+    /// Records in the ledger which of the `expected` peers have not verified this start. Call this
+    /// before [`Integrity::open`], so that the fence counters are noted before this node serves.
     pub(crate) fn note_absent(&self, expected: impl Iterator<Item = NodeId>, replicas: &[Replica]) {
         let absent = BTreeSet::from_iter(expected.filter(|peer| !self.is_verified(*peer)));
-        // A fenced node gets its state from a leader, and needs no peer to vouch for it.
+        // A fenced node gets its state from a leader, so no peer needs to verify its old state.
         if absent.is_empty() || self.is_rolled_back() {
             return;
         }
@@ -66,8 +86,8 @@ impl Integrity {
         });
     }
 
-    /// Forgets the absent peers that have verified this node since, or are no longer members.
-    /// Returns whether none is left.
+    /// Forgets the absent peers that have since verified this node, or are no longer members.
+    /// Returns whether no absent peer is left.
     pub(crate) fn review_absent(&self, is_member: impl Fn(NodeId) -> bool) -> bool {
         let Some(mut start) = self.lock().ledger.unverified.clone() else { return true };
         let before = start.absent.len();
@@ -80,14 +100,16 @@ impl Integrity {
         is_verified
     }
 
-    /// Whether this node has turned out to be a copy after it granted keys without a witness.
+    /// This node's self-report: whether it is fenced, and its fence counters have changed since a
+    /// start that some peer has not verified.
     pub(super) fn has_granted_unverified(&self, replicas: &[Replica]) -> bool {
         let at_start = self.lock().ledger.unverified.as_ref().map(|start| start.fences);
         self.is_rolled_back() && at_start.is_some_and(|at_start| at_start != fences(replicas))
     }
 
-    /// Takes the account out of `report` if its receiver, which has this wire `version`, would stop
-    /// its cluster on it.
+    /// Clears the self-report in `report` if the receiver, which has this wire `version`, is older
+    /// than 0.11.0. Release 0.10.0 would stop its cluster on that flag, instead of raising an
+    /// alert.
     pub(crate) fn withhold_self_report(&self, report: &mut Report, version: u16) {
         if version >= RELEASE_0_11 || !report.admits_unverified_grants() {
             return;
@@ -102,9 +124,12 @@ impl Integrity {
         }
     }
 
-    /// Stops `replica` on every node if the sender of `report`, whose numbers do not count, belongs
-    /// to a second cluster that has served. `leader_index` is the end of the log, if a leader has
-    /// confirmed that since the report arrived.
+    /// Checks whether the sender of `report` has served in a split brain, and if so stops the shard
+    /// of `replica`. This node's later reports then stop that shard on every other node.
+    ///
+    /// The sender is a process of `peer` whose serial numbers this node does not store.
+    /// `leader_index` is the end of this cluster's log, if a leader has confirmed that since the
+    /// report arrived.
     pub(crate) fn check_for_fork(
         &self,
         peer: NodeId,
@@ -123,10 +148,12 @@ impl Integrity {
         let must_stop = match relation {
             LogRelation::Shared => false,
             LogRelation::ForkedWithWrites => true,
-            // A node that has not met all of its peers may belong to the second cluster itself.
+            // The sender is harmless, unless this node has started without one of its peers. This
+            // node may then be a clone itself, and hold writes that the sender lacks.
             LogRelation::ForkedWithoutWrites => self.lock().ledger.unverified.is_some(),
             LogRelation::Forgotten => return ForkCheck::OutOfReach,
             LogRelation::Ahead(index) => match leader_index {
+                // The sender has applied entries that this cluster has never committed.
                 Some(end) if end < index => true,
                 _ => return ForkCheck::AwaitsLeader,
             },
@@ -144,7 +171,8 @@ impl Integrity {
         ForkCheck::Decided
     }
 
-    /// Whether the sender of `report` has entries that no leader here can continue.
+    /// Whether the sender of `report` has, in any group, a log that no leader of this cluster can
+    /// continue: its checksums show a different log, or it has stopped its replica as diverged.
     pub(crate) fn has_other_log(report: &Report, replicas: &[Replica]) -> bool {
         replicas.iter().any(|replica| {
             let Some(group) = report.groups.get(&replica.shard.0) else { return false };
@@ -165,7 +193,9 @@ impl Integrity {
         !self.lock().forks.is_empty()
     }
 
-    /// Whether the replica on `peer` must stop together with `replica`.
+    /// Whether the replica on `peer` must stop together with `replica`. After a divergence, that is
+    /// true of the peer that `replica` disagrees with. After a split brain, it is true of all
+    /// peers.
     pub(super) fn has_diverged_from(&self, peer: NodeId, replica: &Replica) -> bool {
         replica.fault() == Some(Fault::Diverged(peer)) || self.lock().forks.contains(&replica.shard)
     }

@@ -1,4 +1,20 @@
 //! Decides which Raft requests a replica may send and serve.
+//!
+//! Suppose that node 2 has found that its disk was rolled back, and node 3 then requests its vote.
+//! Raft itself knows nothing of the rollback, and would vote. So the code that sends and receives
+//! Raft requests first consults the replica's [`Gate`], which refuses.
+//!
+//! What a replica may do depends on its [`Fault`]:
+//!
+//! - Without a fault, it may do everything.
+//! - A *disputed* replica has an intact log, but its records may be damaged. It votes and
+//!   replicates, but serves no clients and sends no snapshots.
+//! - A *rolled-back* replica may only follow a leader from which it can safely [catch
+//!   up](super::rejoin).
+//! - A *diverged* replica may do nothing until an operator overrides the fault.
+//!
+//! In every case, the replica exchanges Raft requests only after the node's startup checks, and
+//! only with peers that have verified this node and whose records are not known to differ.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,7 +29,8 @@ use crate::raft::types::{LogId, TypeConfig, Vote};
 use crate::runtime::failpoint::{Bug, is_planted};
 use crate::types::{NodeId, ShardId};
 
-/// How long a vote waits for the startup exchange. A new cluster's first election races with it.
+/// How long a vote request waits for the startup exchange of reports. A new cluster's first
+/// election starts at the same time as that exchange, and could fail without this wait.
 const VERIFY_TIMEOUT: Duration = Duration::from_millis(400);
 const VERIFY_POLL: Duration = Duration::from_millis(10);
 
@@ -39,7 +56,8 @@ impl Gate {
         state.trusts(self.shard, peer) && Fault::allows_raft(state.ledger.fault(self.shard))
     }
 
-    /// Whether the replica may vote for a log with this `end`. See [`announced`](super::announced).
+    /// Whether the replica may vote for a candidate whose log ends at `end`. That log must cover
+    /// the entries that were [announced](super::announced) to this node before it restarted.
     pub(in crate::raft) fn may_elect(&self, end: Option<LogId>) -> bool {
         #[cfg(feature = "testing")]
         if is_planted(Bug::AnnouncementForgotten) {
@@ -49,7 +67,8 @@ impl Gate {
         state.open && state.announcements.are_covered_by(self.shard, end)
     }
 
-    /// Stops a request for votes unless the replica may vote for its own log, which has this `end`.
+    /// Fails if the replica must not request votes, because it could not vote for its own log,
+    /// which ends at `end`.
     pub(in crate::raft) fn check_candidacy(
         &self,
         end: Option<LogId>,
@@ -60,12 +79,12 @@ impl Gate {
         }
     }
 
-    /// Whether the replica's records may be copied to another.
+    /// Whether the replica's records may be copied to a different replica.
     pub(in crate::raft) fn may_send_snapshot(&self) -> bool {
         self.fault().is_none()
     }
 
-    /// Whether the replica's own decisions may be given to a client.
+    /// Whether the replica may respond to a client with the results of its own state machine.
     pub(in crate::raft) fn may_answer(&self) -> bool {
         #[cfg(feature = "testing")]
         if is_planted(Bug::AnswersWhileFenced) {
@@ -86,7 +105,8 @@ impl Gate {
         allowed && state.trusts(self.shard, NodeId(leader.leader_id.node_id))
     }
 
-    /// Waits briefly for the startup exchange with `peer`.
+    /// Waits until this node is open and `peer` has verified it, but for at most
+    /// [`VERIFY_TIMEOUT`].
     pub(in crate::raft) async fn verified(&self, peer: NodeId) {
         let verified = async {
             while !(self.integrity.is_open() && self.integrity.is_verified(peer)) {
@@ -96,7 +116,7 @@ impl Gate {
         let _ = timeout(VERIFY_TIMEOUT, verified).await;
     }
 
-    /// Stops the replica, across restarts, because its log contradicts the one on `peer`.
+    /// Stops the replica because its log contradicts the log on `peer`. The stop survives restarts.
     pub(in crate::raft) fn diverge(&self, peer: NodeId) {
         if !matches!(self.fault(), Some(Fault::Diverged(_))) {
             self.integrity.update(|state| {
@@ -106,8 +126,10 @@ impl Gate {
         }
     }
 
-    /// Lets a rolled-back replica follow the leader whose log ends at `target`, if a quorum
-    /// confirmed that leader after the replica stopped answering.
+    /// Lets a rolled-back replica follow the leader whose log ends at `target`.
+    ///
+    /// Does nothing unless a quorum confirmed that leader after this node was fenced, because an
+    /// earlier quorum may have included this replica. A target that is already set stays.
     pub(super) fn set_target(&self, target: LogId, confirmed_at: Instant) {
         let mut state = self.integrity.lock();
         if confirmed_at > state.fenced_at {
@@ -115,6 +137,7 @@ impl Gate {
         }
     }
 
+    /// The entry that this rolled-back replica must apply to rejoin, once it has found a leader.
     pub(super) fn target(&self) -> Option<LogId> {
         self.integrity.lock().targets.get(&self.shard).copied()
     }
@@ -123,7 +146,7 @@ impl Gate {
         self.integrity.add_shards(count);
     }
 
-    /// Lifts the rollback fence if the replica has `applied` its target.
+    /// Lets a rolled-back replica rejoin if its last `applied` entry has reached its target.
     pub(super) fn release(&self, applied: Option<LogId>) {
         let reached = self.target().is_some_and(|target| applied >= Some(target));
         if reached && self.fault() == Some(Fault::RolledBack) {
@@ -148,7 +171,7 @@ impl Replica {
         self.gate.fault()
     }
 
-    /// Whether this replica serves no client, as a leader or otherwise.
+    /// Whether this replica has any [`Fault`], and so serves no client, as a leader or otherwise.
     pub(crate) fn is_fenced(&self) -> bool {
         self.fault().is_some()
     }

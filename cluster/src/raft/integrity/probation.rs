@@ -1,11 +1,16 @@
-//! Decides when the serial numbers of a rolled-back peer begin to count.
+//! Decides when this node begins to store the serial numbers of a peer that has been fenced.
 //!
-//! A fenced process raises its numbers above all earlier ones. The obvious rule, to store whatever
-//! a peer sends, lets a fenced copy take its original down: the witness shows the raised number to
-//! the original, which is fenced in turn. Two former hosts would stop a healthy majority that way.
+//! A fenced process raises its serial numbers above all earlier ones. The obvious rule is to store
+//! whatever number a peer sends, but that lets a clone take the real node down. Suppose that nodes
+//! 2 and 3 were moved by cloning their disks, and their old hosts boot again. Both old hosts are
+//! fenced, and send raised numbers to node 1. If node 1 stored those numbers, it would later report
+//! them to the real nodes 2 and 3. They never issued them, so they would fence themselves too, and
+//! a healthy majority would stop.
 //!
-//! A fenced process acknowledges nothing before it has a leader, so until then its numbers protect
-//! nothing. They count once it could take part, and the original has had time to return instead.
+//! A fenced process acknowledges nothing until it has found a leader, so until then its numbers
+//! protect nothing, and node 1 can safely ignore them. The process is *on probation*. Node 1 stores
+//! its numbers only once it could have taken part in the cluster for all of [`PROBATION`], which
+//! gives the real node time to return instead.
 
 use std::time::Duration;
 
@@ -13,23 +18,28 @@ use super::{Integrity, Report};
 use crate::clock;
 use crate::types::NodeId;
 
-/// Long enough for a running original to dial again and to take its seat back.
+/// Long enough for the real node, if it is running, to dial again and replace the fenced process as
+/// the one that this node accepts.
 const PROBATION: Duration = Duration::from_secs(5);
 
-/// What a report's serial number says about its sender.
+/// What the serial number in a report says about the report's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SenderStatus {
-    /// The number counts.
+    /// The sender is up to date, or has completed its probation. This node stores its number.
     Current,
-    /// This node has witnessed a higher one. The sender is rolled back, or the report is late.
+    /// This node has stored a higher number. Either the sender is rolled back, or a later report
+    /// has overtaken this one.
     Behind,
-    /// The sender has been fenced since this node last stored its number.
+    /// The sender has been fenced since this node last stored its number, and its probation has not
+    /// ended.
     OnProbation,
 }
 
 impl Integrity {
-    /// Classifies the sender of `report`. `could_take_part` is whether a quorum exists for it to
-    /// catch up from, or it says that it is no longer fenced.
+    /// Classifies the sender of `report`, and starts, continues or resets its probation.
+    ///
+    /// `could_take_part` says whether the sender could catch up from a quorum, or has said that it
+    /// is no longer fenced. If it is `false`, the probation starts again from zero.
     pub(crate) fn sender_status(
         &self,
         peer: NodeId,

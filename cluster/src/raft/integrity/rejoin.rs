@@ -1,14 +1,19 @@
-//! Brings a rolled-back replica back into its group.
+//! Brings a rolled-back replica back into its Raft group.
 //!
-//! 1. The replica refuses every Raft request. It may have forgotten a vote, and acknowledging a
-//!    deposed leader would give that leader a quorum.
-//! 2. A leader shows that a quorum has confirmed it since then. That quorum excludes this replica
-//!    and overlaps every quorum that it was ever part of, so the leader has all committed entries.
-//! 3. The replica follows that leader or a later one. It votes again once it has applied the
-//!    leader's whole log as of step 2: the leader may still count a forgotten acknowledgement for
-//!    an entry that was not yet committed.
+//! Suppose that node 2 starts from an old snapshot, and has forgotten that it voted in term 8. If
+//! it simply followed the first leader that called, it could give a quorum to the deposed leader of
+//! term 7. So it rejoins in three stages:
 //!
-//! The leader needs no support for this, so it may run an older release.
+//! 1. The replica refuses every Raft request, because it may have forgotten a vote.
+//! 2. It waits for a leader that a quorum has confirmed since the refusals began. That quorum
+//!    cannot include this replica, and it overlaps every quorum that this replica was ever part of.
+//!    The leader therefore has all committed entries.
+//! 3. The replica follows that leader or a later one. It votes again once it has applied its
+//!    *target*, which is the end of the leader's log in stage 2. The leader's commit index would
+//!    not be enough: the leader may still count an acknowledgement that this replica has forgotten,
+//!    for an entry that was not yet committed.
+//!
+//! The leader needs no code for this procedure, so it may run an older release.
 
 use std::time::Instant;
 
@@ -28,14 +33,18 @@ impl Replica {
         self.fault() == Some(Fault::RolledBack) && self.gate.target().is_none()
     }
 
-    /// Starts catching up from `leader`, which a quorum confirmed at `confirmed_at` or later.
+    /// Requests the end of `leader`'s log, and makes that this replica's target. A quorum must have
+    /// confirmed the leader at `confirmed_at` or later.
+    ///
+    /// Does nothing if the request fails, or if the response does not show the same leadership.
     pub(crate) async fn catch_up_from(
         &self,
         leader: Leadership,
         confirmed_at: Instant,
         transport: &dyn Transport,
     ) {
-        // A pre-vote for term 0 changes nothing, and its rejection carries the end of the log.
+        // A pre-vote for term 0 changes nothing on the leader, and the leader's rejection carries
+        // the end of its log.
         let leader_id = LeaderId { term: leader.term, node_id: leader.node.0 };
         let probe = VoteRequest::new(Vote::new(0, 0), Some(LogId::new(leader_id, u64::MAX)));
         let body = wire::encode_vote_request(&probe);
@@ -53,7 +62,9 @@ impl Replica {
     pub(crate) fn rejoin_if_caught_up(&self) {
         let applied = self.raft.metrics().borrow_watched().last_applied;
         if let Some(meta) = &self.meta {
-            // After `applied`, so that it has every shard that the metadata had by then.
+            // Read the shard count after `applied`, so that it includes every shard that the
+            // metadata had at that entry. Those shards must be fenced before the metadata replica
+            // rejoins.
             let count = meta.borrow().shards.len() as u16;
             self.gate.add_shards(count);
         }

@@ -1,4 +1,12 @@
-//! What two nodes send each other, as both request and response.
+//! The message that two nodes exchange for the integrity checks, as both request and response.
+//!
+//! For example, node 1 tells node 2: "My latest serial number for you is 40, and I have stored your
+//! number 500. In shard 3 you have acknowledged entry 90, and this is my checksum after entry 92."
+//! Node 2 checks its own disk against that, and responds with a report of its own.
+//!
+//! Releases have added fields to the report, and older nodes must still be able to read it during
+//! an upgrade. So serde skips the added fields of [`Report`], and each newer format is a wrapper
+//! that appends one field to the previous format. The cluster's feature version selects the format.
 
 use std::collections::BTreeMap;
 
@@ -17,36 +25,41 @@ use crate::types::ShardId;
 pub(crate) struct Report {
     /// The sender's durable serial numbers for the receiver.
     pub(super) serials: Serials,
+    /// By group ID, for each replica that the sender has.
     pub(super) groups: BTreeMap<u16, GroupReport>,
-    /// By group. Empty before feature version [`REPLICA_DISPUTES`].
+    /// By group ID. Empty before feature version [`REPLICA_DISPUTES`].
     #[serde(skip)]
     pub(super) evidence: BTreeMap<u16, Evidence>,
     /// By group: the last entry that the sender [announced](super::announced) to the receiver.
     /// Empty before feature version [`RELEASE_0_8`].
     #[serde(skip)]
     pub(super) announced: BTreeMap<u16, WireLogId>,
-    /// Whether the sender is fenced, and has granted keys since a start that a peer has not
-    /// [verified](super::forks). `None` before feature version [`RELEASE_0_10`].
+    /// The sender's [self-report](super::forks): whether it is fenced, and has applied grants since
+    /// a start that some peer has not verified. `None` before feature version [`RELEASE_0_10`].
     #[serde(skip)]
     pub(super) has_granted_unverified: Option<bool>,
 }
 
+/// What the sender reports about its replica of one Raft group.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct GroupReport {
-    /// If the sender leads: the last committed entry that the receiver acknowledged. It reveals a
-    /// rollback that is too short for the serial numbers.
+    /// If the sender leads: the last committed entry that the receiver has acknowledged. It reveals
+    /// a rollback that is too short to show in the serial numbers.
     pub(super) acknowledged: Option<WireLogId>,
+    /// The checksum of the sender's state after the last entry that it has applied.
     pub(super) checksum: Option<Checksum>,
-    /// The sender has stopped its replica because its log contradicts the receiver's.
+    /// Whether the receiver must stop its replica. The sender has stopped its own, because the two
+    /// logs contradict each other or because it has found a split brain.
     pub(super) diverged: bool,
 }
 
-/// What the receiver needs to decide a dispute.
+/// What the receiver needs to tell a different log from damaged records, and to decide a
+/// [dispute](super::dispute).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Evidence {
-    /// At the index of [`GroupReport::checksum`].
+    /// The checksum of the sender's log, at the index of [`GroupReport::checksum`].
     pub(super) log: LogChecksum,
-    /// The sender's verdict on the receiver's replica.
+    /// The result of the sender's comparison of its replica with the receiver's.
     pub(super) verdict: Option<Verdict>,
 }
 
@@ -66,13 +79,14 @@ pub(in crate::raft) struct ReportWithAnnouncements<R = Report>(
 pub(in crate::raft) struct ReportWithUnverified<R = Report>(ReportWithAnnouncements<R>, bool);
 
 impl Report {
-    /// The shards of which the sender has applied anything. The metadata holds no keys.
+    /// The shards in which the sender has applied any entry. The metadata group is left out,
+    /// because it holds no keys.
     pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> {
         let applied = self.groups.iter().filter(|(_, group)| group.checksum.is_some());
         applied.map(|(id, _)| ShardId(*id)).filter(|shard| *shard != ShardId::META)
     }
 
-    /// Whether the sender's own account says that it may have served in a second cluster.
+    /// Whether the sender's self-report says that it may have served in a split brain.
     pub(crate) fn admits_unverified_grants(&self) -> bool {
         self.has_granted_unverified == Some(true)
     }
