@@ -1,5 +1,27 @@
-//! The edge's part in the quarantine after a restore. This file decides what a claim asks of its
-//! shard, `outlook` says who decides each operation's keys, and `upkeep` ends the quarantine.
+//! Keeps a restored cluster from running a request that its backup lacks a second time.
+//!
+//! Suppose that a backup is written at 10:00, a payment runs at 10:05, and the cluster is then
+//! lost. After the restore, the client retries that payment. The restored cluster has no record of
+//! the key, so it cannot tell the retry from a new request. It therefore starts in *quarantine*,
+//! and runs such an *unknown key* only if something shows that this is safe: the handler's journal,
+//! a downstream that deduplicates by the key, or a reconciler's lookup at the API. Until then, the
+//! key is *held*, which means that it is stored as a blocked (indeterminate) record.
+//!
+//! The cluster that wrote the backup is the *lost cluster*, and the requests that it ran afterwards
+//! are *lost requests*. A quarantine can end for the whole cluster, or for one tenant or operation.
+//! A part whose quarantine has ended is *open*, and the other parts are *closed*.
+//!
+//! Shards know neither the policy nor which parts are open, so every claim carries a
+//! [`QuarantineRule`]. This file chooses that rule, and
+//! `protocol/src/internal/decide/quarantine.rs` applies it. The submodules answer the remaining
+//! questions:
+//!
+//! - `endings`: is an operation open, even if it has been renamed since it was opened?
+//! - `escapes`: would a policy change move requests from a closed part to an open part?
+//! - `held`: which held payments does an operator release by ending the quarantine?
+//! - `outlook`: what decides each operation's unknown keys, and until when?
+//! - `sender`: could a held key belong to a different caller than the lost request did?
+//! - `upkeep`: when does the quarantine end by itself, and who releases the held keys?
 
 mod endings;
 mod escapes;
@@ -32,11 +54,12 @@ use crate::config::{Policy, RouteMatch};
 /// A request waits for the lookup of its key if that is due within this time.
 const LOOKUP_SOON: Millis = Millis::from_secs(1);
 
-/// Bounds on the interval between reads of a held key, which is a quarter of the time waited.
+/// Bounds on the interval at which a waiting request reads its held key. Within these bounds, the
+/// interval is a quarter of the time that the request has waited so far.
 const POLL_MIN: Duration = Duration::from_millis(25);
 const POLL_MAX: Duration = Duration::from_millis(400);
 
-/// Tells a restored shard how to treat `claim` if its key may have executed since the backup.
+/// Sets the rule that tells a restored shard how to treat `claim` if its key is unknown.
 pub(super) fn mark(
     claim: &mut Claim,
     store: &Store,
@@ -44,6 +67,8 @@ pub(super) fn mark(
     route: &RouteMatch<'_>,
     tenant: &str,
 ) {
+    // A custom backend may reveal a quarantine only through its own rule. The backend also chooses
+    // the rule if it cannot store the annex, which is the part of a record that a held key needs.
     if store.hides_quarantine() || !store.stores_annex() {
         claim.quarantine = store.quarantine_rule(tenant, &route.name);
         return;
@@ -53,11 +78,14 @@ pub(super) fn mark(
         claim.quarantine
         && let OnUnknown::Takeover { by_client_key, .. } = &mut claim.terms.on_unknown
     {
+        // A takeover relies on the downstream recognizing the key of the lost request. It does so
+        // only if every policy since the backup has forwarded the same key for the same account.
         *by_client_key &= policy.precedents.of(route.settings).is_some_and(|lost| lost.keeps_key);
     }
 }
 
-/// The rule for a tenant's claims on `route`; `None` unless the cluster has been restored.
+/// Returns the rule for the claims of `tenant` on `route`, or `None` if the cluster has never been
+/// restored.
 pub(super) fn rule_under(
     store: &Store,
     policy: &Policy,
@@ -67,10 +95,16 @@ pub(super) fn rule_under(
     store.with_quarantine(|quarantine, scopes| {
         let (operation, clock, epoch) = (route.settings, store.cluster_time(), quarantine.epoch);
         let lookup_max_age = outlook::lookup_max_age(policy, operation).ok();
+        // Shards measure a key's age in cluster time, which may lag behind real time. The API
+        // forgets requests in real time, so the lag is subtracted from the limit.
         let lookup_max_age = lookup_max_age.map(|it| it.minus(clock.latest().since(clock.time)));
         let restored_at = restored_at(quarantine, clock);
         let ended = Endings { quarantine, scopes, policy }.of(tenant, operation, &route.name);
+        // A claim may release its own held key only if an operator has ended the quarantine, and no
+        // reconciler could still decide the key. With a reconciler, `upkeep` releases the key once
+        // no lookup is due.
         let frees = ended == Some(EndedBy::Operator) && operation.reconcile.is_none();
+        // `HoldUntilDecided` and `ExemptUnlessHeld` need the feature version `ENVELOPES`.
         match (ended, store.supports(ENVELOPES)) {
             (None, false) => QuarantineRule::Hold { restored_at, lookup_max_age },
             (None, true) => QuarantineRule::HoldUntilDecided { restored_at, lookup_max_age },
@@ -80,7 +114,8 @@ pub(super) fn rule_under(
     })
 }
 
-/// Whether `route` is in quarantine for `tenant`, or for any tenant if that is empty.
+/// Whether `route` is still in quarantine for `tenant`. An empty `tenant` asks whether the route
+/// may be in quarantine for any tenant.
 pub(crate) fn is_closed(
     store: &Store,
     policy: &Policy,
@@ -93,8 +128,11 @@ pub(crate) fn is_closed(
     ended == Some(None)
 }
 
-/// The rule for a custom backend that wraps the cluster, and so knows no policy. `None` unless the
-/// cluster is in quarantine.
+/// Returns the rule for a custom backend that wraps the cluster, or `None` if the cluster is not in
+/// quarantine or cannot hold keys yet.
+///
+/// Such a backend has no policy. It can neither follow renames nor wait for a reconciler, so its
+/// rule is to hold unknown keys, unless an operator has opened their tenant or operation.
 pub(super) fn rule(client: &Client, tenant: &str, operation: &str) -> Option<QuarantineRule> {
     let rule = client.with_quarantine(|quarantine, ended| {
         if quarantine.ended.is_some() || client.feature_version() < RECORD_ANNEX {
@@ -112,30 +150,40 @@ pub(super) fn rule(client: &Client, tenant: &str, operation: &str) -> Option<Qua
     rule.flatten()
 }
 
-/// The time from which the lost cluster's requests drain.
+/// Returns the time from which to count the grace period of the lost cluster's requests, which may
+/// still have been running in the API at the restore.
+///
+/// This is the start of the quarantine, unless cluster time has been set since then.
 pub(crate) fn restored_at(quarantine: &Quarantine, clock: ClusterTime) -> Timestamp {
-    // Time that passed before cluster time was last set may not have been real.
+    // Setting the clock can skip time that never passed, so only the time since `set_at` counts. If
+    // the quarantine seems to start in the future, the clock has been set back.
     match quarantine.since > clock.time.plus(DRAIN_MARGIN) {
         true => clock.set_at,
         false => quarantine.since.max(clock.set_at),
     }
 }
 
-/// The time from which a retention must pass before the lost cluster's keys have expired.
+/// Returns the time from which to count a retention. Once that retention has passed, the lost
+/// cluster would have forgotten all its keys.
 pub(crate) fn retained_from(quarantine: &Quarantine, clock: ClusterTime) -> Timestamp {
     match quarantine.ended.as_ref().map(EndedBy::of) {
         Some(EndedBy::Operator) | None => restored_at(quarantine, clock),
-        // The automatic end has waited for a measured retention, which no later step undoes.
+        // The quarantine has ended by itself, so a full retention has already been measured. A
+        // later clock step must not restart that count.
         Some(_) => quarantine.since,
     }
 }
 
-/// Whether a claim that was told to retry after `delay` may be held for an imminent lookup.
+/// Whether a claim that was told to retry after `delay` may have a held key that the reconciler is
+/// about to look up. Its request should then wait with [`until_looked_up`].
 pub(crate) fn awaits_lookup(claim: &Claim, delay: Millis) -> bool {
     delay <= LOOKUP_SOON && claim.quarantine.and_then(QuarantineRule::lookup_max_age).is_some()
 }
 
-/// Reads a record until it is not held for an imminent lookup, or until `deadline`.
+/// Waits for the reconciler to decide a held key, by polling the record `name`.
+///
+/// Returns when the key is no longer held, when further waiting is pointless, when a read fails, or
+/// at `deadline`.
 pub(crate) async fn until_looked_up(store: Store, name: RecordName, deadline: Instant) {
     let started = Instant::now();
     while Instant::now() < deadline {
@@ -144,6 +192,7 @@ pub(crate) async fn until_looked_up(store: Store, name: RecordName, deadline: In
         let held = found.record.as_ref().and_then(Record::generation).filter(|it| it.is_held());
         let Some(held) = held else { return };
         let soon = found.basis.time.plus(LOOKUP_SOON);
+        // After a lookup, keep waiting only if it found nothing and the next lookup is due soon.
         if let Some(last) = held.trail().and_then(|trail| trail.lookup)
             && (last.result != LookupResult::NotFound || last.next_at.is_none_or(|at| at > soon))
         {

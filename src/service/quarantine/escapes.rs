@@ -1,7 +1,12 @@
-//! Finds the policy changes that would send requests from a closed part of a quarantine to an open
-//! one, where a request that the backup lacks would execute again.
+//! Finds the policy changes that would let lost requests escape from a quarantine.
 //!
-//! Such a change is refused. Closing the open part instead would stop its other callers.
+//! Suppose that an operator has opened the tenant `acme`, while `globex` is still closed. A new
+//! policy moves an API key from `globex` to `acme`. If the holder of that API key now retries a
+//! request that the backup lacks, the retry arrives in an open tenant and runs again. The same
+//! happens if an open operation takes over the requests of a closed operation.
+//!
+//! `policy apply` refuses such a change. The alternative would be to close the open tenant or
+//! operation again, but that would block all its other callers.
 
 use std::collections::BTreeSet;
 
@@ -11,23 +16,29 @@ use super::endings::Endings;
 use crate::config::naming::{MoveTo, PolicyChange, TenantSource};
 use crate::config::{OperationSettings, Policy};
 
-/// A quarantine, and the parts of it that have ended. Policies need their precedents here.
+/// A quarantine and its partial endings, against which a policy change is checked.
+///
+/// Every policy that is passed to these methods must have its `precedents` computed, because an
+/// ending is traced through renames with them.
 pub(crate) struct Escapes {
     pub(crate) quarantine: Quarantine,
     pub(crate) scopes: Vec<EndedScope>,
 }
 
 impl Escapes {
+    /// Whether the quarantine has ended for some tenant or operation, but not for the whole
+    /// cluster.
     pub(crate) fn is_partly_open(&self) -> bool {
         self.quarantine.ended.is_none() && !self.scopes.is_empty()
     }
 
-    /// Whether some tenants are open where others may not be.
+    /// Whether some ending covers only one tenant, so that it matters which tenant a caller has.
     pub(crate) fn separates_tenants(&self) -> bool {
         self.is_partly_open() && self.scopes.iter().any(|scope| scope.tenant.is_some())
     }
 
-    /// Whether the operation is closed for `tenant`, or for any tenant if that is empty.
+    /// Whether `operation` is still in quarantine for `tenant`. An empty `tenant` asks whether it
+    /// may be in quarantine for any tenant.
     pub(crate) fn is_closed(
         &self,
         policy: &Policy,
@@ -37,7 +48,8 @@ impl Escapes {
         self.endings(policy).of(tenant, operation, &operation.name).is_none()
     }
 
-    /// The closed operations whose requests would go to an open one.
+    /// Returns the names of the closed operations whose requests `change` would give to an
+    /// operation that an ending names.
     pub(crate) fn operations(&self, change: &PolicyChange<'_>) -> BTreeSet<String> {
         let mut escaping = BTreeSet::new();
         for scope in &self.scopes {
@@ -47,9 +59,11 @@ impl Escapes {
             let stays_open = !self.is_closed(change.new, tenant, new);
 
             for old in change.sources(new) {
-                // Workers get real grants in shadow mode too.
+                // An operation in shadow mode protects no HTTP requests, but its workers get real
+                // grants. Those workers reach `new` if it declares the old name.
                 let has_keys = old.is_enforced() || new.former_names().contains(&old.name);
-                // An operation that is closed again is its own source, and must stay editable.
+                // An operation that was opened and has become closed again is one of its own
+                // sources. Counting it would refuse every later edit, although it stays closed.
                 let was_opened = self.scopes.iter().any(|ended| ended.covers(tenant, &old.name));
                 let is_closed = self.is_closed(change.old, tenant, old);
                 if has_keys && is_closed && (stays_open || !was_opened) {
@@ -60,12 +74,14 @@ impl Escapes {
         escaping
     }
 
-    /// Describes the closed tenants whose callers `moves` would give to an open one of `policy`.
+    /// Returns the closed tenants whose callers `moves` would give to a tenant that is open under
+    /// `policy`. Each is described for an error message, as "tenant acme" or "any tenant".
     pub(crate) fn tenants(&self, policy: &Policy, moves: &[MoveTo<'_>]) -> BTreeSet<String> {
         let endings = self.endings(policy);
         let opened = BTreeSet::from_iter(self.scopes.iter().filter_map(|it| it.tenant.as_deref()));
 
-        // An operation of all services can be opened in one of them.
+        // An operation that applies to all services can be opened in one service alone. So check
+        // each service-prefixed name that an ending has, besides the policy's own names.
         let names = self.scopes.iter().filter_map(|scope| scope.operation.as_deref());
         let mut routes = Vec::from_iter(policy.with_unlisted().map(|it| (it, it.name.as_str())));
         for name in BTreeSet::from_iter(names) {
@@ -80,6 +96,7 @@ impl Escapes {
         for (from, to, only) in BTreeSet::from_iter(distinct) {
             let escapes = |&(operation, route): &(&OperationSettings, &str)| {
                 let is_open = |tenant: &str| endings.of(tenant, operation, route).is_some();
+                // A tenant that comes from a token or a header could be any of the opened tenants.
                 let may_be_open = || match to {
                     TenantSource::Fixed(tenant) => is_open(tenant),
                     _ => opened.iter().any(|tenant| is_open(tenant)),
@@ -101,6 +118,7 @@ impl Escapes {
     }
 }
 
+/// Returns the tenant's name, unless each request supplies it.
 fn fixed(source: TenantSource<'_>) -> Option<&str> {
     match source {
         TenantSource::Fixed(tenant) => Some(tenant),

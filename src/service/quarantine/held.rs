@@ -1,9 +1,10 @@
-//! Finds the held keys that the end of a quarantine frees.
+//! Finds the held keys that are released when an operator ends a quarantine.
 //!
 //! Suppose that a payment ran after the backup, and its client retries after the restore. The
-//! restored cluster does not know the key, so it *holds* it as an indeterminate record. Ending the
-//! quarantine frees that key, and the next retry pays again. The operator must therefore see the
-//! held keys of `money` operations: their number beforehand, and their references afterwards.
+//! restored cluster does not know the key, so it *holds* the key as an indeterminate record. Ending
+//! the quarantine releases that key, and the next retry pays again. The operator must therefore see
+//! the held keys of `money` operations: their number beforehand, and their references, such as
+//! order numbers, afterwards.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -21,10 +22,12 @@ const PAGE: usize = 100;
 /// The held keys of `money` operations that no lookup will decide.
 pub(crate) struct HeldPayments<'a> {
     pub(crate) keys: Vec<HeldPayment<'a>>,
-    /// Whether every shard has listed all its keys in time.
+    /// Whether all indeterminate records were read before the deadline. If not, `keys` may be
+    /// missing some.
     pub(crate) is_complete: bool,
 }
 
+/// One held key of a `money` operation, with the details by which an operator can identify it.
 pub(crate) struct HeldPayment<'a> {
     pub(crate) tenant: String,
     pub(crate) route: RouteMatch<'a>,
@@ -33,7 +36,8 @@ pub(crate) struct HeldPayment<'a> {
 }
 
 impl<'a> HeldPayments<'a> {
-    /// Reads the indeterminate records of all shards, until `deadline` at most.
+    /// Collects the held payments from the indeterminate records of all shards. Stops early at
+    /// `deadline`, or if a page cannot be read.
     pub(crate) async fn find(store: &Store, policy: &'a Policy, deadline: Instant) -> Self {
         let mut keys = Vec::new();
         let mut after = None;
@@ -50,7 +54,8 @@ impl<'a> HeldPayments<'a> {
         Self { keys, is_complete: false }
     }
 
-    /// Keeps the keys whose quarantine an operator has ended by now.
+    /// Keeps only the keys whose quarantine an operator has ended by now, which are the keys that
+    /// get released.
     pub(crate) fn retain_freed(&mut self, store: &Store, policy: &Policy) {
         store.with_quarantine(|quarantine, scopes| {
             let endings = Endings { quarantine, scopes, policy };
@@ -75,8 +80,11 @@ impl<'a> HeldPayment<'a> {
     }
 }
 
-/// The tenant and the route of a held key, if it becomes free when an operator ends their
-/// quarantine. That is so unless a lookup will still decide the key.
+/// Returns the tenant and the route of `listed`, if it is a held key that an operator would release
+/// by ending the quarantine of that tenant and route.
+///
+/// A held key is not released in that way if the reconciler will still look it up, or if the API
+/// has reported that its request may be pending.
 pub(super) fn awaiting_operator<'a>(
     policy: &'a Policy,
     listed: &IndeterminateRecord,

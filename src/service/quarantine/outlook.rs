@@ -1,4 +1,12 @@
-//! Who decides each operation's unknown keys, and until when.
+//! Predicts what decides each operation's unknown keys during a quarantine, and until when.
+//!
+//! After a restore, an operator needs to know which operations accept new keys. Suppose that
+//! `payments` has a reconciler with a `max_age` of one day, and `emails` has no reconciler. Lookups
+//! then decide the unknown keys of `payments` until the backup is a day old, while every unknown
+//! key of `emails` waits for an operator.
+//!
+//! An [`Outlook`] holds this prediction for one operation, and the time at which its quarantine
+//! ends by itself. The quarantine's status, its gauges and its automatic end all use it.
 
 use protocol::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -11,6 +19,8 @@ use crate::config::reconcile::{KeyKind, LookupRule};
 use crate::config::{OperationSettings, Policy, Protect};
 use crate::service::backend::Store;
 
+/// The reason to report if the API may know a lost request by a different key, caller or reference
+/// than the active policy would send.
 const OTHER_VALUES: &str = "the lost cluster may have sent its requests with other values";
 
 /// What decides a key that the backup lacks.
@@ -26,30 +36,34 @@ pub(crate) enum Decider {
 /// The times on which an outlook depends.
 #[derive(Clone, Copy)]
 pub(crate) struct Times {
-    /// The time up to which the backup has every key.
+    /// The time up to which the backup has every key. Zero if that time is unknown.
     pub(crate) known_until: Timestamp,
+    /// The time from which the grace period of the lost requests counts.
     pub(crate) restored_at: Timestamp,
     /// The later of cluster time and wall time.
     pub(crate) now: Timestamp,
 }
 
-/// The quarantine of one operation.
+/// What the quarantine means for one operation.
 pub(crate) struct Outlook {
-    /// Empty for unlisted routes.
+    /// The operation's name, which is empty for the unlisted routes.
     pub(crate) operation: String,
-    /// Whether the gateway protects its requests.
+    /// Whether the gateway protects the operation's requests.
     pub(crate) is_enforced: bool,
     pub(crate) decider: Decider,
-    /// Why it needs an operator.
+    /// Why only an operator can decide the operation's unknown keys. `None` for any other decider.
     pub(crate) reason: Option<&'static str>,
-    /// When the API may have forgotten the lost requests, if that is before `ends_at`.
+    /// When the API or its downstream may have forgotten the lost requests, so that unknown keys
+    /// begin to need an operator. `None` unless that happens before `ends_at`.
     pub(crate) decided_until: Option<Timestamp>,
-    /// When the lost cluster would have forgotten its last key.
+    /// When the quarantine ends by itself, because the lost cluster would have forgotten the
+    /// operation's last key. `None` if the retention is unlimited or not known yet.
     pub(crate) ends_at: Option<Timestamp>,
 }
 
 impl Outlook {
-    /// The operations that are in quarantine for `tenant`, or for any tenant if that is empty.
+    /// Returns the outlook of each operation that is still in quarantine for `tenant`. An empty
+    /// `tenant` selects the operations that may be in quarantine for any tenant.
     pub(crate) fn remaining(
         store: &Store,
         policy: &Policy,
@@ -66,6 +80,7 @@ impl Outlook {
         remaining.unwrap_or_default()
     }
 
+    /// Returns the outlook of `operation`, on the assumption that it is in quarantine.
     pub(crate) fn of(policy: &Policy, operation: &OperationSettings, times: Times) -> Self {
         let end = |it: &Precedent| it.retention.until(times.restored_at.plus(it.drain));
         let ends_at = policy.precedents.of(operation).and_then(end);
@@ -82,13 +97,16 @@ impl Outlook {
         }
     }
 
-    /// Whether its new keys wait for an operator.
+    /// Whether the operation refuses every unknown key, including new ones, until an operator acts.
     pub(crate) fn is_blocked(&self) -> bool {
         self.decider == Decider::Operator
     }
 }
 
-/// What decides the operation's keys now and until when anything does, or why nothing does.
+/// Returns what decides the operation's unknown keys now, and until when they are decided without
+/// an operator. The error is the reason why they need an operator already.
+///
+/// A journal takes precedence over a takeover, and a takeover over a lookup.
 fn decider(
     policy: &Policy,
     operation: &OperationSettings,
@@ -112,6 +130,7 @@ fn decider(
     match (takeover, lookup) {
         _ if precedent.keeps_journal => Ok((Decider::Journal, Timestamp::MAX)),
         (Some(until), _) if precedent.keeps_key && now <= until => {
+            // Lookups may go on deciding keys after the downstream has forgotten them.
             Ok((Decider::Takeover, until.max(lookup.unwrap_or_default())))
         }
         (_, Ok(until)) => Ok((Decider::Lookup, until)),
@@ -121,7 +140,11 @@ fn decider(
     }
 }
 
-/// How long after the backup a lookup can release the operation's held keys, or why it cannot.
+/// Returns for how long after the backup a lookup can release the operation's held keys. The error
+/// is the reason why no lookup can.
+///
+/// The lookup is built from the retry, because the first attempt was lost. A miss therefore proves
+/// something only if the lookup uses values that are the same in both attempts.
 pub(super) fn lookup_max_age(
     policy: &Policy,
     operation: &OperationSettings,

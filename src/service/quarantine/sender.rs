@@ -1,12 +1,16 @@
-//! Finds the held keys whose sender may not be the caller whose request executed.
+//! Finds the held keys that may have been sent by a different caller than the lost request was.
 //!
-//! After a restore, a held key belongs to whoever sends it first. If strangers share their keys,
-//! nothing shows that this caller also sent the lost cluster's request, so neither a lookup nor an
-//! unwary operator may complete the key.
+//! After a restore, a held key belongs to whoever sends it first. Suppose that Alice and Bob are
+//! anonymous clients, who share one set of keys. Bob learns the key of Alice's lost payment, and
+//! sends it before she retries. Completing that key with the payment's response would give Alice's
+//! response to Bob. Nothing shows which of them sent the lost request, so a lookup must not
+//! complete the key, and an operator is warned. Callers with rotating credentials share their keys
+//! in the same way.
 //!
-//! The active policy cannot say which keys those are. A record keeps its first sender when callers
-//! begin to authenticate in another way, and a former naming still leads that sender to it. So the
-//! answer comes from the record, the policy that named it, and the policies before that one.
+//! The active policy alone cannot identify these keys. A record keeps its first sender when callers
+//! begin to authenticate in another way, and a previous key scheme still leads that sender to the
+//! record. So the check uses the record, the policy that named the record, and the earlier policies
+//! since the backup.
 
 use protocol::RecordName;
 use protocol::internal::record::{Generation, State};
@@ -16,7 +20,7 @@ use crate::config::policy::reserved::ROTATING_CREDENTIAL;
 use crate::config::reconcile::tenants_with_strangers;
 use crate::service::claim_input::is_from_anyone;
 
-/// Whether `generation` is a held one that a stranger may have started.
+/// Whether `generation` is held, and nothing proves that its sender also sent the lost request.
 pub(crate) fn is_sender_unproven(
     policy: &Policy,
     name: &RecordName,
@@ -25,14 +29,19 @@ pub(crate) fn is_sender_unproven(
     let State::Indeterminate { since: held_at } = generation.state else { return false };
     let Some(scope) = name.scope().filter(|_| generation.is_held()) else { return false };
 
-    // Only the fingerprint shows a guest of middleware, who has the application's tenant.
+    // Middleware stores an anonymous client's request under the application's tenant, so the record
+    // name does not show that the client was anonymous. Only the fingerprint does.
     if is_from_anyone(&generation.print) {
         return true;
     }
+    // A record name with a credential belongs to that credential alone, except for the placeholder
+    // that all rotating credentials share.
     if let Some(credential) = &scope.credential {
         return credential == ROTATING_CREDENTIAL;
     }
 
+    // The record is shared within its tenant. Check whether the policy that named the record let
+    // anonymous clients or rotating credentials use the same keys.
     let operation = scope.operation.as_deref().or(generation.operation.as_deref());
     let operation = operation.unwrap_or_default();
     let origin = policy.origin_of(operation, generation.id);
@@ -41,7 +50,8 @@ pub(crate) fn is_sender_unproven(
         return true;
     }
 
-    // A verified sender may have taken the key of a stranger whom the lost cluster admitted.
+    // Even a verified sender may have taken the key of an unverified caller, if a policy since the
+    // backup let such callers share the tenant's keys before this key was held.
     let precedent = policy.precedents.of(policy.of_stored(operation).settings);
     let shared_since = precedent.and_then(|lost| lost.shared_since.get(&scope.tenant));
     shared_since.is_some_and(|since| *since <= held_at)

@@ -1,5 +1,16 @@
-//! The background work of a quarantine. The metadata leader ends it and tells the shards, and each
-//! shard's leader frees the held keys that an operator has accounted for.
+//! Ends a quarantine when it is due, and releases held keys after an operator has ended it.
+//!
+//! Both must happen even if no request arrives. Suppose that a cluster is restored on Monday, and
+//! that `emails` has a retention of one day. On Tuesday, the lost cluster would have forgotten all
+//! those keys, so the quarantine of `emails` protects nothing more. And if an operator opens
+//! `payments` before then, its held keys should not stay blocked until their clients retry.
+//!
+//! Two background loops do this work:
+//!
+//! - In [`keep_ending`], the metadata leader ends each operation's quarantine when it is due. Once
+//!   the whole quarantine has ended, for whichever reason, that leader tells every shard.
+//! - In [`keep_freeing`], each shard's leader releases the held keys of the tenants and operations
+//!   that an operator has opened. An automatic end releases no held keys.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -29,8 +40,9 @@ const PAGE: usize = 100;
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Bounds on the pause between two passes over the indeterminate records. It doubles until the
-/// metadata changes, and is at least [`PAUSE_FACTOR`] times as long as a pass.
+/// Bounds on the pause between two passes over the indeterminate records. The pause doubles after
+/// each pass, and a change of the metadata resets it. The actual wait is at least [`PAUSE_FACTOR`]
+/// times as long as the last pass took, unless the metadata changes.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 const PAUSE_FACTOR: u32 = 10;
@@ -39,7 +51,7 @@ const REASON: &str = "the retention has passed since the restore";
 
 type ActivePolicy = watch::Receiver<Option<Arc<Policy>>>;
 
-/// Runs until `stop`. It is idle in a cluster that was never restored.
+/// Runs both loops until `stop`. They are idle in a cluster that was never restored.
 pub(crate) async fn run(client: Client, policy: ActivePolicy, mut stop: Stop) {
     tokio::select! {
         never = keep_ending(&client, &policy) => match never {},
@@ -48,7 +60,10 @@ pub(crate) async fn run(client: Client, policy: ActivePolicy, mut stop: Stop) {
     }
 }
 
+/// Periodically updates the gauges and ends what is due. After the whole quarantine has ended,
+/// takes each shard out of it.
 async fn keep_ending(client: &Client, policy: &ActivePolicy) -> Infallible {
+    // The shards that are known to have left the quarantine, each with the epoch of that restore.
     let mut opened = BTreeSet::new();
     loop {
         let policy = policy.borrow().clone();
@@ -71,6 +86,7 @@ async fn keep_ending(client: &Client, policy: &ActivePolicy) -> Infallible {
     }
 }
 
+/// Reports how many enforced operations wait for an operator, and the time until the next one will.
 fn set_gauges(client: &Client, remaining: &[Outlook]) {
     let enforced = || remaining.iter().filter(|it| it.is_enforced);
     gauge!(QUARANTINE_BLOCKED).set(enforced().filter(|it| it.is_blocked()).count() as f64);
@@ -79,8 +95,11 @@ fn set_gauges(client: &Client, remaining: &[Outlook]) {
     gauge!(QUARANTINE_DEADLINE).set(left.unwrap_or_default().as_secs_f64());
 }
 
-/// Ends the quarantine of each operation whose retention has passed, and all of it with the last.
-/// A change that is refused is tried again in the next round.
+/// Ends the quarantine of each operation whose retention has passed. If that is true of all
+/// remaining operations, ends the whole quarantine instead.
+///
+/// Every process that calls this updates its gauges, but only the metadata leader ends anything. If
+/// the metadata group refuses a change, the next call tries again.
 async fn end_when_due(client: &Client, policy: &Policy, epoch: u8) -> Result<(), SubmitError> {
     let store = Store::from(client.clone());
     let known_until = client.unknown_since(soon()).await?;
@@ -89,14 +108,17 @@ async fn end_when_due(client: &Client, policy: &Policy, epoch: u8) -> Result<(),
     let now = client.cluster_time().earliest();
     let is_due = |it: &Outlook| it.ends_at.is_some_and(|end| end <= now);
     let has_work = remaining.is_empty() || remaining.iter().any(is_due);
-    // An earlier release would take this ending for an operator's, and free the held keys.
+    // Before `ENVELOPES`, a node could run a release that mistakes an automatic ending for an
+    // operator's, and so releases the held keys.
     if !has_work || !client.leads_metadata() || client.feature_version() < ENVELOPES {
         return Ok(());
     }
-    // The retention counts from the end of the restore.
+    // The retention counts from the end of the restore, so do nothing while a restore is still
+    // filling the shard.
     let Some(shard) = client.status().shards.first().map(|it| it.shard) else { return Ok(()) };
     let Some(_) = client.is_quarantined(shard, soon()).await? else { return Ok(()) };
     let metadata = client.meta().borrow().clone();
+    // This process may not have loaded the latest policy yet.
     if metadata.naming() != policy.naming_version() {
         return Ok(());
     }
@@ -117,19 +139,22 @@ async fn end_when_due(client: &Client, policy: &Policy, epoch: u8) -> Result<(),
     Ok(())
 }
 
-/// Takes a shard out of a quarantine that has ended, and returns whether it is out.
+/// Takes `shard` out of a quarantine that has ended, and returns whether the shard is now out.
 async fn open(client: &Client, shard: ShardId) -> Result<bool, SubmitError> {
     let state = client.is_quarantined(shard, soon()).await?;
     if state != Some(true) {
         return Ok(state.is_some());
     }
-    // A restore that has just filled the shard has also restarted the quarantine.
+    // A restore that has just filled the shard has also restarted the quarantine. The local
+    // metadata may not show that yet, so read the latest.
     let metadata = latest_metadata(&Store::from(client.clone()), soon()).await?;
     let ended = metadata.quarantine.as_ref().filter(|it| it.ended.is_some());
     let Some(epoch) = ended.map(|it| it.epoch) else { return Ok(false) };
     client.order(shard, ShardCommand::EndQuarantine { epoch }, soon()).await.map(|_| true)
 }
 
+/// Calls [`free_held_keys`] repeatedly, and at once when the metadata changes, because the change
+/// may be a new ending.
 async fn keep_freeing(client: &Client, policy: &ActivePolicy) {
     let (mut metadata, mut pause) = (client.meta(), PAUSE_MIN);
     loop {
@@ -148,6 +173,7 @@ async fn keep_freeing(client: &Client, policy: &ActivePolicy) {
     }
 }
 
+/// Releases the held keys that an operator has accounted for, in the shards that this node leads.
 async fn free_held_keys(client: &Client, policy: &Policy) -> Result<(), SubmitError> {
     let state = client.with_quarantine(|it, scopes| (it.clone(), scopes.to_vec()));
     let Some((quarantine, scopes)) = state.filter(|it| it.0.ended.is_some() || !it.1.is_empty())
@@ -170,13 +196,15 @@ async fn free_held_keys(client: &Client, policy: &Policy) -> Result<(), SubmitEr
     }
 }
 
-/// Whether an operator has ended the quarantine of a held key that no lookup will decide.
+/// Whether `listed` is a held key that no lookup will decide, and whose quarantine an operator has
+/// ended.
 fn is_free(client: &Client, endings: Endings<'_>, listed: &IndeterminateRecord) -> bool {
     awaiting_operator(endings.policy, listed, client.time()).is_some_and(|(tenant, route)| {
         endings.of(&tenant, route.settings, &route.name) == Some(EndedBy::Operator)
     })
 }
 
+/// Returns the deadline for a call to the cluster that starts now.
 fn soon() -> Instant {
     Instant::now() + SUBMIT_TIMEOUT
 }
