@@ -1,7 +1,29 @@
-//! Former namings: how earlier policies named the records that may still exist.
+//! Keeps track of previous key schemes, so that a retry finds its record after a policy change.
 //!
-//! A policy change never renames a record. What it replaces is kept, as a [`FormerNaming`], and is
-//! run on each request until none of its records is left. See `service::naming`.
+//! A record's name is derived from the request and the policy: it includes the tenant, the
+//! operation and the key. Suppose that a payment runs under the operation `payouts`, and an
+//! operator renames the operation to `transfers` before the client retries. The retry now gets a
+//! different record name. If it looked only there, it would find nothing and pay again.
+//!
+//! A policy change never renames a record. Instead, the cluster keeps the replaced settings as a
+//! *previous key scheme*, which the code calls a [`FormerNaming`], or *naming* for short. Every
+//! request is also named by each previous key scheme, until that scheme has no records left.
+//! `service::naming` performs those lookups. The submodules use three further terms:
+//!
+//! - The *barrier* is the step of a policy change in which every shard switches to the new scheme.
+//! - A scheme's *boundary* is the highest fence that had been granted when the scheme was replaced.
+//! - The *census* counts each scheme's remaining records in the background, so that empty schemes
+//!   can be dropped.
+//!
+//! # Where to find things
+//!
+//! - `changes` decides what to keep of a replaced policy, `document` is the stored form of that,
+//!   and `former` indexes it for requests.
+//! - `links`, `paths` and `sets` supply the other operation names, paths and shard sets under which
+//!   a request may have a record. `isolation` hides old shared records from new credentials.
+//! - `workers` warns of changes that no previous key scheme can make safe.
+//! - `precedents`, `ancestry` and `tenant_moves` compare policies after a restore. A request that
+//!   the backup lacks has no record to find, so `service::quarantine` relies on these instead.
 
 mod ancestry;
 mod changes;

@@ -1,8 +1,13 @@
-//! Compares two policies to decide what to keep of the older one.
+//! Compares two policies, to decide what to keep of the old one as a previous key scheme.
 //!
-//! Nothing here predicts which records a change affects. A setting that takes part in naming is
-//! either equal or it is not, and keeping too much only costs lookups. The comparisons destructure
-//! their structs, so that a new setting does not compile until it is classified.
+//! Suppose that a new policy changes the `scope` of `payments`, and the `lease` of `emails`. The
+//! scope is part of a record's name, so retries need the old settings of `payments` to find their
+//! records. A lease affects no name, so nothing is kept for `emails`.
+//!
+//! The comparison does not predict which records a change affects. If a setting that takes part in
+//! naming differs, the old settings are kept, because keeping too much only costs lookups. The
+//! comparisons destructure their structs without `..`, so that a new setting does not compile until
+//! somebody has decided here whether it affects names.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -17,24 +22,31 @@ use crate::config::{
 
 /// The replacement of one policy by another.
 pub(crate) struct PolicyChange<'a> {
-    /// The active policy, with its former namings.
+    /// The policy that is replaced, with its own previous key schemes.
     pub(crate) old: &'a Policy,
     pub(crate) new: &'a Policy,
 }
 
-/// Whether all shards must switch to a new policy before any process loads it.
+/// Whether all shards must switch to a new policy before any process loads it. Without that
+/// barrier, two processes could start the same request under two record names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Barrier {
+    /// No request that the new policy accepts gets a different record name.
     Unneeded,
-    /// The change revokes API keys that passthrough or forward auth would take for new callers, and
-    /// perhaps adds others. The barrier can follow later if those keys are refused until then.
+    /// The change revokes API keys, and perhaps adds others. The holder of a revoked key would
+    /// count as a new caller under passthrough or forward auth, and so get new record names. The
+    /// barrier can follow later, provided that the changed API keys are refused until then.
     Deferrable,
+    /// The barrier must come before the new policy is activated.
     Required,
 }
 
 impl PolicyChange<'_> {
-    /// Appends what the change replaces of the old `document` to `history`. A revocation alone
-    /// never requires a barrier, so that it works while a shard is unavailable.
+    /// Appends the replaced settings to `history`, and returns whether the change needs a barrier.
+    /// `document` is the stored form of the old policy.
+    ///
+    /// A barrier needs every shard. A change that only revokes API keys never requires one in
+    /// advance, so that a key can be revoked while a shard is unavailable.
     pub(crate) fn record(&self, document: &PolicyDocument, history: &mut NamingHistory) -> Barrier {
         let returned = self.link_returning_keys(history);
         let naming = FormerNaming {
@@ -47,6 +59,7 @@ impl PolicyChange<'_> {
             awaits_barrier: false,
         };
         let delegates = self.new.auth_options.delegates();
+        // A removed API key is simply refused, unless passthrough or forward auth now accepts it.
         let is_renamed = |key: &ApiKeyChange| delegates || key.after.is_some();
         let is_required = returned
             || naming.rules.is_some()
@@ -63,15 +76,15 @@ impl PolicyChange<'_> {
         barrier
     }
 
-    /// Whether the old policy enforces the operation that records call `name` and the new one does
-    /// not.
+    /// Whether the old policy enforces an operation and the new policy does not. `name` is the
+    /// operation's name as records have it.
     pub(crate) fn ends_protection(&self, name: &str) -> bool {
         let is_enforced = |route: &RouteMatch<'_>| route.operation.mode == Mode::Enforce;
         let old = self.old.named(name).filter(is_enforced);
         old.is_some_and(|old| !self.new.successor(&old).is_some_and(|new| is_enforced(&new)))
     }
 
-    /// Whether [`Self::ends_protection`] can hold for any name.
+    /// Whether [`Self::ends_protection`] can be true for any name.
     pub(crate) fn may_end_protection(&self) -> bool {
         let is_newly_unenforced = |new: &OperationSettings| {
             let old = self.old.with_unlisted().find(|old| old.name == new.name);
@@ -82,23 +95,27 @@ impl PolicyChange<'_> {
             || (self.old.protect, self.new.protect) == (Protect::Keyed, Protect::Listed)
     }
 
-    /// The operations of the old policy whose settings may name a request differently now.
+    /// Returns the operations of the old policy whose requests may get different record names under
+    /// the new policy.
     pub(crate) fn renamed(&self) -> BTreeSet<String> {
         self.rules("").map(|rules| rules.operations).unwrap_or_default()
     }
 
-    /// Whether a listed API key had another owner, or may have been left to the API.
+    /// Whether an API key of the new policy used to identify a different caller. Either the key had
+    /// another owner, or passthrough or forward auth may have accepted it.
     pub(crate) fn reassigns_api_key(&self) -> bool {
         self.api_keys().iter().any(|key| key.after.is_some())
     }
 
-    /// Whether a request that both policies accept may have different callers under them.
+    /// Whether the two policies may identify different callers for a request that both accept.
     pub(super) fn changes_callers(&self) -> bool {
         let delegates = self.new.auth_options.delegates();
         !identifies_alike(self.old, self.new)
             || self.api_keys().iter().any(|key| delegates || key.after.is_some())
     }
 
+    /// Returns what to keep of the old policy, whose source is `text`. Returns `None` if the change
+    /// affects record names at most through API keys and homes, which are kept separately.
     fn rules(&self, text: &str) -> Option<FormerRules> {
         let (old, new) = (self.old, self.new);
         let is_same_everywhere = identifies_alike(old, new)
@@ -107,10 +124,12 @@ impl PolicyChange<'_> {
         let known: HashSet<_> = old.listed().map(identity).collect();
         let added: Vec<_> = new.listed().filter(|it| !known.contains(&identity(it))).collect();
         let routes = || added.iter().flat_map(|it| it.routes());
+        // An operation with unchanged settings can still lose requests to a route that was added.
         let loses_requests = |operation: &OperationSettings| {
             routes().any(|route| {
                 operation.routes().any(|own| {
-                    // Middleware may match the same request under either prefix.
+                    // `resembles` covers routes that differ by a prefix, such as `/orders` and
+                    // `/api/orders`. Middleware may match the same request to either of them.
                     route.may_capture(own)
                         || (route.resembles(own) && route.precedence() >= own.precedence())
                         || (old.routes.merges_spellings && route.shares_spelling(own))
@@ -128,12 +147,15 @@ impl PolicyChange<'_> {
         let kept = named().filter(|own| !is_unchanged(own) || loses_requests(own));
         let mut operations: BTreeSet<_> = kept.map(|own| own.name.clone()).collect();
 
-        // A former name takes its records from a listed operation, or from the unlisted ones.
+        // A change to `former_names` gives a name to a different operation. The name's records are
+        // with the operation that had it before: a listed one, or else the unlisted routes.
         let redirected = self.redirected_names();
         let sources = redirected.iter().filter_map(|name| old.listed_as(name));
         operations.extend(sources.map(|source| source.name.clone()));
         let only_lists = redirected.is_empty() && named().all(is_unchanged);
 
+        // Newly listed names and routes take requests from the unlisted routes. They need entries
+        // of their own, unless the old settings are kept for all unlisted routes anyway.
         let routes = routes().map(Route::to_string);
         let names = added.iter().map(|it| &it.name).chain(redirected);
         let listed = names.cloned().chain(routes);
@@ -147,6 +169,8 @@ impl PolicyChange<'_> {
         })
     }
 
+    /// Returns the API keys that were removed or given to another owner, and the added ones that
+    /// may already have records.
     fn api_keys(&self) -> Vec<ApiKeyChange> {
         let (before, after) = (owners(self.old), owners(self.new));
         let credentials: HashSet<_> = after.values().collect();
@@ -162,7 +186,8 @@ impl PolicyChange<'_> {
                 tenant: Some(owner.0.to_owned()),
             })
             .collect();
-        // A new key had no records, unless it was left to the API or its auth endpoint.
+        // An added API key has no records, unless an earlier policy accepted it as an unknown
+        // credential through passthrough or forward auth.
         let former = self.old.former.policies().iter().map(|it| &*it.policy);
         let delegated: BTreeSet<_> =
             former.chain([self.old]).filter_map(delegated_tenant).collect();
@@ -179,7 +204,9 @@ impl PolicyChange<'_> {
         changes
     }
 
-    /// Turns the removal of a key that is listed again into a move. Returns whether there is one.
+    /// Finds the API keys that an earlier change removed and the new policy lists again, and
+    /// rewrites each removal in `history` as a move to the key's new owner. Returns whether any of
+    /// these keys now has a different owner than before its removal.
     fn link_returning_keys(&self, history: &mut NamingHistory) -> bool {
         let mut keys =
             history.namings.iter_mut().flat_map(|naming| &mut naming.api_keys).peekable();
@@ -196,6 +223,7 @@ impl PolicyChange<'_> {
         is_any_moved
     }
 
+    /// Returns the tenants whose home differs between the two policies.
     fn homes(&self) -> Vec<HomeChange> {
         let (before, after) = (&self.old.at_home, &self.new.at_home);
         let tenants: BTreeSet<_> = before.keys().chain(after.keys()).collect();
@@ -205,7 +233,8 @@ impl PolicyChange<'_> {
             .collect()
     }
 
-    /// The new operations that retain records for longer than an operation that they succeed.
+    /// Returns the operations of the new policy that have a longer retention than an operation
+    /// whose requests they take over. The longer retention also applies to existing records.
     fn raised(&self) -> BTreeSet<String> {
         let (old, new) = (self.old, self.new);
         let listed = old.operations().iter().filter_map(|operation| {
@@ -222,7 +251,7 @@ impl PolicyChange<'_> {
 }
 
 impl FormerRules {
-    /// The rules of `policy`, kept for no operation yet.
+    /// Returns the rules of `policy`, whose source is `text`, with an empty list of operations.
     fn of(policy: &Policy, text: &str) -> Self {
         Self {
             text: TenantBlocks::without_tenants(text),
@@ -235,12 +264,16 @@ impl FormerRules {
 }
 
 impl NamingHistory {
+    /// Returns the replaced policy's version, or a higher number if that is needed to keep the IDs
+    /// increasing.
     fn next_id(&self, replaced: &PolicyDocument) -> u64 {
         self.namings.last().map_or(0, |last| last.id + 1).max(replaced.version)
     }
 
-    /// Appends all of `policy`, whose rules for spellings are being replaced. Those can affect the
-    /// names or the fingerprints of any operation.
+    /// Appends a previous key scheme that covers every operation of `policy`.
+    ///
+    /// This is for an upgrade that replaces the rules for path variants, because those rules can
+    /// affect the record names or the fingerprints of any operation.
     pub(crate) fn keep_every_operation(&mut self, policy: &Policy, document: &PolicyDocument) {
         let operations = policy.with_unlisted().map(|it| it.name.clone()).collect();
         let rules = FormerRules::of(policy, &document.text);
@@ -274,11 +307,12 @@ pub(crate) fn identifies_alike(one: &Policy, other: &Policy) -> bool {
     settings(one) == settings(other)
 }
 
-/// Whether `new` gives every request that `old` names the same record and upstream key.
+/// Whether `new` gives every request of `old` the same record name and upstream key as `old` did.
 fn names_alike(old: &OperationSettings, new: &OperationSettings) -> bool {
     identity(old) == identity(new) && views_name_alike(old, new) && settings_name_alike(old, new)
 }
 
+/// The part of [`names_alike`] that compares the fields of the public [`Operation`] view.
 fn views_name_alike(old: &Operation, new: &Operation) -> bool {
     let Operation {
         name: _,
@@ -291,10 +325,11 @@ fn views_name_alike(old: &Operation, new: &Operation) -> bool {
         isolate,
         scope,
         mode,
-        // Views of other settings.
+        // These mirror settings that `settings_name_alike` compares.
         natural_key: _,
         scope_by: _,
-        // A record keeps its own, or they do not concern it.
+        // These affect no name. Either a record stores its own copy, or they do not concern
+        // records.
         required: _,
         lease: _,
         answer_within: _,
@@ -315,20 +350,22 @@ fn views_name_alike(old: &Operation, new: &Operation) -> bool {
     headers.iter().all(|header| new.headers.contains(header))
         && *key_max <= new.key_max
         && (*quoted_keys, *isolate, *scope) == (new.quoted_keys, new.isolate, new.scope)
-        // In shadow mode, imports and workers already use the names that enforcement will.
+        // Switching from shadow mode to enforcement renames nothing, because imports and workers
+        // already use the enforced names in shadow mode.
         && (*mode == new.mode || new.mode == Mode::Enforce)
-        // Only a request that may be sent again needs the same upstream key.
+        // The upstream key must stay the same only if a request may be sent again.
         && (!idempotent_downstream
             || (new.idempotent_downstream && forward.derived_key == new.forward.derived_key))
 }
 
+/// The part of [`names_alike`] that compares the settings which the public view lacks.
 fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool {
     let OperationSettings {
         view: _,
-        // Parts of its identity.
+        // `identity` compares these two.
         aliases: _,
         is_exempt: _,
-        // Compared below, where an empty list equals none.
+        // Compared below through its accessor, for which an empty list equals no list.
         former_names: _,
         keys,
         is_key_scoped,
@@ -355,22 +392,25 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
     keys.are_kept_by(&new.keys)
         && old.former_names() == new.former_names()
         && old.names_by_graphql() == new.names_by_graphql()
-        // The profile passes notifications, which may have records.
+        // A protocol with an envelope (JSON-RPC) passes notifications through. Switching to it
+        // would miss the records that notifications got under the old protocol.
         && (protocol.has_envelope() || !new.protocol.has_envelope())
         && *is_key_scoped == new.is_key_scoped
         && (scope_by, callers, service) == (&new.scope_by, &new.callers, &new.service)
 }
 
-/// An operation's name and the requests that it matches.
+/// Returns a value that is equal for two operations if they have the same name, match the same
+/// requests, and are both exempt or both not.
 fn identity(operation: &OperationSettings) -> impl Eq + std::hash::Hash {
     let routes = Vec::from_iter(operation.routes().map(|it| (it.shape(), it.has_rest())));
-    // Names pair the parameters of an alias with those of the route.
+    // Parameter names matter only with aliases, whose parameters are paired with the route's by
+    // name.
     let aliased = operation.routes().filter(|_| !operation.aliases.is_empty());
     let names = Vec::from_iter(aliased.map(Route::parameter_names));
     (&operation.name, operation.is_exempt, routes, names)
 }
 
-/// The tenant and credential name of each API key.
+/// Returns the tenant and the credential name of each API key, by the key's digest.
 pub(super) fn owners(policy: &Policy) -> BTreeMap<[u8; 32], (&str, &str)> {
     let keys = policy.tenants.iter().flat_map(|tenant| {
         tenant.credentials.iter().map(|it| (it.api_key_sha256, (&*tenant.name, &*it.name)))
@@ -382,7 +422,8 @@ pub(super) fn owned((tenant, credential): &(&str, &str)) -> ApiKeyOwner {
     ApiKeyOwner { tenant: (*tenant).to_owned(), credential: (*credential).to_owned() }
 }
 
-/// The tenant of credentials that the policy leaves to the API; `Some(None)` if it can be any.
+/// Returns the tenant that passthrough or forward auth gives to unknown credentials. That is `None`
+/// if the policy has neither method, and `Some(None)` if the auth endpoint chooses the tenant.
 fn delegated_tenant(policy: &Policy) -> Option<Option<&str>> {
     let forwarded = policy.auth_options.forward.as_ref().map(|forward| match &forward.tenant {
         ForwardTenant::Fixed(tenant) => Some(&**tenant),

@@ -1,4 +1,13 @@
-//! The former namings of the active policy, parsed and indexed for requests.
+//! The previous key schemes of the active policy, parsed and indexed for use by requests.
+//!
+//! A request must look for its record under every name that it could have had earlier. Suppose that
+//! an API key has moved from the tenant `acme` to `globex`, and `payouts` has been renamed to
+//! `transfers`. To name a retry as its first attempt was named, a process needs the API key's
+//! previous owner and the replaced policy.
+//!
+//! Parsing the stored document for each request would be slow, so [`FormerNamings`] is built when a
+//! policy is loaded. This file also answers the reverse question: given the operation name in an
+//! old record, which settings apply to that record now?
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::Path;
@@ -14,11 +23,14 @@ use crate::config::policy::lookup::is_custom_name;
 use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{Policy, RequestPath, Route, RouteMatch, parse_unlisted, spelling};
 
-/// The boundary of a naming that has none yet, and of the active one: it admits every record.
+/// The boundary of the active key scheme, and of a previous scheme whose boundary is not known yet.
+/// No generation ID is higher, so a lookup with this boundary accepts every record.
 pub(crate) const NO_BOUNDARY: Fence = Fence::from_number(u64::MAX);
 
-/// Where a naming ends. The order is the namings' age, which boundaries alone do not give: two are
-/// equal if no key was granted in between.
+/// The point at which a key scheme was replaced. An older scheme compares as less.
+///
+/// The boundary alone cannot order schemes, because two boundaries are equal if no key was granted
+/// between the two changes. The scheme's ID breaks that tie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NamingEnd {
     pub(crate) boundary: Fence,
@@ -26,32 +38,36 @@ pub(crate) struct NamingEnd {
 }
 
 impl NamingEnd {
-    /// The end of the active naming.
+    /// The end of the active key scheme, which is later than every other end.
     pub(crate) const OPEN: Self = Self { boundary: NO_BOUNDARY, id: u64::MAX };
 }
 
-/// What a policy inherits from its predecessors.
+/// All previous key schemes of a policy.
 #[derive(Debug, Default)]
 pub(crate) struct FormerNamings {
-    /// Newest first.
+    /// The replaced policies, newest first.
     policies: Vec<FormerPolicy>,
-    /// The changes of API keys, and indexes into them.
+    /// The changes of API keys, newest first.
     keys: Vec<(NamingEnd, ApiKeyChange)>,
+    /// For each API key, the indexes of its changes in `keys`.
     keys_by_digest: HashMap<[u8; 32], Vec<usize>>,
+    /// For each credential, the indexes of the changes in `keys` that moved an API key to it.
     keys_by_new_owner: HashMap<ApiKeyOwner, Vec<usize>>,
-    /// The digests of the API keys whose change awaits its barrier.
+    /// The digests of the API keys whose change still awaits its barrier. Requests that these keys
+    /// identify are refused until then.
     pub(crate) suspended_keys: HashSet<[u8; 32]>,
-    /// The former homes of tenants.
+    /// The previous homes of each tenant. `None` stands for a time without a home.
     homes: HashMap<String, Vec<(Option<String>, NamingEnd)>>,
     /// See [`NamingHistory::merged_at`].
     pub(crate) merged_at: Option<Fence>,
     /// See [`NamingHistory::ranked_at`].
     pub(crate) ranked_at: Option<Fence>,
-    /// Why a former naming cannot be run. No key may then be taken for new.
+    /// The error, if a previous key scheme could not be loaded. Any key might then have a record
+    /// that cannot be found, so no key may be treated as new.
     pub(crate) unreadable: Option<String>,
 }
 
-/// A replaced policy.
+/// A replaced policy, which is used only to name requests.
 #[derive(Debug)]
 pub(crate) struct FormerPolicy {
     /// The ID of its [`FormerNaming`].
@@ -59,16 +75,18 @@ pub(crate) struct FormerPolicy {
     pub(crate) policy: Arc<Policy>,
     pub(crate) boundary: Fence,
     pub(crate) isolation: Isolation,
+    /// See [`FormerRules::operations`].
     operations: BTreeSet<String>,
-    /// The names and routes that took over unlisted operations.
+    /// The entries of [`FormerRules::listed`], each with its parsed form if it is a route.
     listed: Vec<(String, Option<Route>)>,
-    /// [`FormerRules::spellings`], by their outline.
+    /// The paths of [`FormerRules::spellings`], grouped by their outline, which is a text that all
+    /// variants of a path have in common.
     pub(super) spellings: HashMap<String, Vec<String>>,
     /// See [`FormerRules::patterns`].
     pub(super) patterns: BTreeSet<String>,
 }
 
-/// Whom an API key belonged to under a former naming.
+/// The credential that an API key belonged to under a previous key scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FormerOwner<'a> {
     /// `None` if the policy did not list the key.
@@ -135,7 +153,8 @@ impl FormerNamings {
         latest.is_revoked.then_some(latest)
     }
 
-    /// The credentials of `tenant` with an API key that has moved to another tenant since `fence`.
+    /// Returns the credentials of `tenant` that have lost an API key since `fence`, where that API
+    /// key now belongs to a different tenant.
     pub(crate) fn departures(&self, tenant: &str, fence: Fence) -> impl Iterator<Item = &str> {
         self.keys.iter().filter(move |(end, _)| fence <= end.boundary).filter_map(
             move |(_, key)| {
@@ -146,13 +165,17 @@ impl FormerNamings {
         )
     }
 
-    /// The former homes of a tenant.
+    /// Returns the previous homes of `tenant`, each with the end of the scheme that used it.
     pub(crate) fn homes(&self, tenant: &str) -> impl Iterator<Item = (Option<&str>, NamingEnd)> {
         self.homes.get(tenant).into_iter().flatten().map(|(home, at)| (home.as_deref(), *at))
     }
 
-    /// The former owners of the API key with this digest, and the former names of those and of its
-    /// `current` credential. A rotated key thus finds its predecessor's records.
+    /// Returns every credential under which a caller may have older records. These are the previous
+    /// owners of the API key with this `digest`, and the earlier names of those owners and of the
+    /// caller's `current` credential.
+    ///
+    /// Suppose that the credential `ci` is renamed to `deploy`, and its API key is then rotated.
+    /// The new API key never belonged to `ci`, but a retry with it must find the records of `ci`.
     pub(crate) fn owners(
         &self,
         digest: Option<&[u8; 32]>,
@@ -160,7 +183,8 @@ impl FormerNamings {
     ) -> Vec<FormerOwner<'_>> {
         let own = digest.and_then(|it| self.keys_by_digest.get(it)).map_or(&[][..], Vec::as_slice);
         let inherited = self.predecessors(current, NamingEnd::OPEN, own);
-        // Indexes ascend from the newest change, and each step leads to an older one.
+        // A lower index is a newer change, and each step leads to an older one. Taking the lowest
+        // index first therefore walks backwards in time, and terminates.
         let mut pending: BTreeSet<_> = inherited.map(|index| (index, false)).collect();
         let is_revoked = own.iter().any(|index| self.keys[*index].1.is_revoked);
         pending.extend(own.iter().map(|index| (*index, is_revoked)));
@@ -174,8 +198,12 @@ impl FormerNamings {
         owners
     }
 
-    /// The changes that gave `owner` the keys that it had just before `at`, or had rotated by then.
-    /// Where the caller's `own` changes tell who it was, no other key's do.
+    /// Returns the indexes of the changes before `at` that moved an API key to `owner`. A change
+    /// counts if `owner` still had that key just before `at`, or had rotated it out by then. It
+    /// does not count if the key had moved on to a further owner.
+    ///
+    /// `own` has the changes of the caller's own API key. Up to the last of those before `at`, they
+    /// show exactly who the caller was, so the changes of other keys until then are ignored.
     fn predecessors(
         &self,
         owner: Option<&ApiKeyOwner>,
@@ -195,7 +223,8 @@ impl FormerNamings {
         })
     }
 
-    /// The former digest keys that differ from `active`, with their boundaries, oldest first.
+    /// Returns the `digest_key` of each replaced policy in which it differs from `active`, with
+    /// that policy's boundary, oldest first.
     pub(crate) fn digest_keys(&self, active: Option<KeyId>) -> Vec<(Option<KeyId>, Fence)> {
         let keys =
             self.policies.iter().rev().map(|it| (it.policy.encryption.digest_key, it.boundary));
@@ -227,7 +256,8 @@ impl FormerPolicy {
         if !rest_routes {
             policy.disable_rest_routes();
         }
-        // A former policy only names. The active one decides who may call and how to encrypt.
+        // A replaced policy only names records. The active policy decides who may call, and how
+        // records are encrypted.
         policy.tenants.clear();
         policy.auth_options.rejects_unlisted = false;
         policy.encryption.required_key = active.encryption.required_key;
@@ -237,15 +267,19 @@ impl FormerPolicy {
         Ok(Self { id, policy, boundary, isolation, operations, listed, spellings, patterns })
     }
 
-    /// The entries of its [`FormerRules`] that a record with this operation name may need. A name
-    /// that this release cannot interpret may need any of them.
+    /// Returns the entries of [`FormerRules::operations`] and [`FormerRules::listed`] that a record
+    /// with this operation name may need. The census drops the entries that no record needs.
+    ///
+    /// If this release cannot interpret the name, the record may need any of the entries.
     pub(crate) fn needed_by(&self, operation: &str) -> Vec<&str> {
         let route = self.policy.of_record(operation);
         if !route.has_route() && !is_custom_name(route.name_in_policy()) {
             let listed = self.listed.iter().map(|(text, _)| text);
             return self.operations.iter().chain(listed).map(String::as_str).collect();
         }
-        // The received path finds such a record, but not its forwarded key or anonymous caller.
+        // Middleware names a record after the path that it received, so the record may belong to
+        // other operations too. That path is enough to find the record. But the operation's old
+        // settings are still needed to derive its upstream key, or to identify an anonymous client.
         let mut routes = self.policy.framework_routes(&route);
         routes.retain(|it| {
             it.operation.idempotent_downstream || it.settings.callers != route.settings.callers
@@ -253,7 +287,9 @@ impl FormerPolicy {
         routes.iter().chain([&route]).filter_map(|it| self.kept_for(it)).collect()
     }
 
-    /// The entry of its [`FormerRules`] that keeps it alive for an operation of its policy.
+    /// Returns the entry of [`FormerRules::operations`] or [`FormerRules::listed`] that covers
+    /// `route`, which was matched under this replaced policy. `None` means that the scheme is not
+    /// kept for that route.
     pub(crate) fn kept_for(&self, route: &RouteMatch<'_>) -> Option<&str> {
         if let Some(name) = self.operations.get(&route.operation.name) {
             return Some(name);
@@ -269,7 +305,8 @@ impl FormerPolicy {
 }
 
 impl Policy {
-    /// Attaches the former namings in `document`. Paths in them are relative to `file`.
+    /// Attaches the previous key schemes that are stored in `document`. File paths in the replaced
+    /// policies are resolved as if those policies were in `file`.
     pub(crate) fn with_former_namings(mut self, document: &[u8], file: &Path) -> Self {
         self.routes.merges_spellings = NamingHistory::is_merged(document);
         self.routes.ranks_spellings = NamingHistory::is_ranked(document);
@@ -279,9 +316,11 @@ impl Policy {
         Self { former: Arc::new(former), ..self }
     }
 
-    /// The operation that takes the requests of another policy's `route`: the one with its name,
-    /// or else with its method and path, or else the last of a chain of declared renames. `None` if
-    /// they are not protected.
+    /// Returns the operation of this policy that takes over the requests of `route`, which was
+    /// matched under a different policy. Returns `None` if this policy does not protect them.
+    ///
+    /// The first choice is the operation with the same name. The second is the operation with the
+    /// same method and path, and the third is the end of a chain of `former_names` declarations.
     pub(crate) fn successor<'a>(&'a self, route: &RouteMatch<'_>) -> Option<RouteMatch<'a>> {
         let service = route.service.and_then(|it| self.services.names().get(it).copied());
         let Some(pattern) = &route.operation.route else {
@@ -300,8 +339,10 @@ impl Policy {
         Some(same_name.unwrap_or_else(otherwise)).filter(|it| self.honours(it))
     }
 
-    /// The settings for an operation's name in a record or a grant. If only a former policy lists
-    /// the name, they are its successor's, or else its own.
+    /// Returns the settings that apply to the operation name in a record or a grant.
+    ///
+    /// If only a replaced policy lists the name, these are the settings of the listed operation
+    /// that succeeded it. Without such a successor, they are the replaced policy's own settings.
     pub(crate) fn of_stored<'a>(&'a self, name: &str) -> RouteMatch<'a> {
         let active = self.of_record(name);
         let former = self.former.policies.iter().filter(|_| !active.listed).find_map(|former| {
@@ -313,9 +354,10 @@ impl Policy {
         })
     }
 
-    /// Like [`Self::of_stored`], for an operator's decision on a record of `credential`. If
-    /// middleware may have stored it for an operation that needs a second approval, it has that
-    /// operation's settings.
+    /// Like [`Self::of_stored`], for an operator's decision on a record of `credential`.
+    ///
+    /// Middleware names a record after the path that it received, so the name may hide the real
+    /// operation. If that operation could be one that needs a second approval, its settings apply.
     pub(crate) fn of_decided<'a>(&'a self, name: &str, credential: Option<&str>) -> RouteMatch<'a> {
         let named = self.of_stored(name);
         let is_user = credential.is_some_and(|it| it.starts_with(CALLER_PREFIX));
@@ -331,8 +373,8 @@ impl Policy {
         }
     }
 
-    /// The policy that started a generation, if it named the record's operation differently from
-    /// this one, and otherwise this policy.
+    /// Returns the policy under which `generation` started, if that policy named the records of
+    /// `operation` differently than this one does. Otherwise returns this policy.
     pub(crate) fn origin_of(&self, operation: &str, generation: Fence) -> &Self {
         let started = |it: &&FormerPolicy| {
             generation <= it.boundary && it.kept_for(&it.policy.of_record(operation)).is_some()

@@ -1,8 +1,14 @@
-//! Keeps a new credential away from the records that its tenant shared before an operation was
+//! Keeps a new credential away from records that its tenant shared before an operation was
 //! isolated.
 //!
-//! Any credential that has shared an operation's keys may retry one of them, so it must still find
-//! the record. A credential that has been isolated since it was added cannot have such a retry.
+//! Suppose that the credentials `alice` and `bob` share the keys of `payments`. The operator sets
+//! `isolate = "credential"`, and later adds `carol`. Alice or Bob may still retry a key from before
+//! the change, so both must find the shared records through the previous key scheme. Carol has been
+//! isolated since she was added, so she cannot have such a retry. If she sends one of the old keys,
+//! she must not get its response.
+//!
+//! Each previous key scheme therefore lists the credentials that were added after it, and notes
+//! which of them have ever shared an operation's keys.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -13,12 +19,13 @@ use super::precedents::may_overlap;
 use super::{ApiKeyOwner, NamingHistory, PolicyChange};
 use crate::config::{Isolate, Operation, OperationSettings, Policy, Route};
 
-/// The credentials that were added after a former naming ended.
+/// The credentials that were added after one previous key scheme was replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Isolation {
     /// Oldest first.
     added: Vec<ApiKeyOwner>,
-    /// For an isolated operation of the active policy, how many of them once shared its keys.
+    /// For each isolated operation of the active policy, how many credentials at the start of
+    /// `added` once shared its keys. A missing entry means none.
     sharing: BTreeMap<String, usize>,
 }
 
@@ -27,12 +34,14 @@ impl Isolation {
         self.added.is_empty()
     }
 
-    /// Whether a credential has never shared the keys of `operation`, which is an active one.
+    /// Whether a credential is known never to have shared the keys of `operation`, which is an
+    /// operation of the active policy. It then must not see this scheme's shared records.
     pub(crate) fn excludes(&self, tenant: &str, credential: &str, operation: &Operation) -> bool {
         let mut isolated = self.added.iter().skip(self.sharing(operation));
         isolated.any(|it| it.tenant == tenant && it.credential == credential)
     }
 
+    /// Returns how many credentials at the start of `added` have shared the keys of `operation`.
     fn sharing(&self, operation: &Operation) -> usize {
         match isolates(operation) {
             true => self.sharing.get(&operation.name).copied().unwrap_or(0),
@@ -42,7 +51,8 @@ impl Isolation {
 }
 
 impl PolicyChange<'_> {
-    /// Updates the [`Isolation`] of every naming in `history`, which ends with this change.
+    /// Updates the [`Isolation`] of every scheme in `history`, whose last entry must be this
+    /// change.
     pub(super) fn record_isolation(&self, history: &mut NamingHistory) {
         if history.namings.iter().all(|naming| naming.rules.is_none()) {
             return;
@@ -51,7 +61,8 @@ impl PolicyChange<'_> {
         let mut added =
             if successions.is_empty() { Vec::new() } else { self.added_credentials(history) };
         for naming in history.namings.iter_mut().rev() {
-            // A credential that returns after its removal is not new to this naming or older ones.
+            // A credential that was removed and now returns may have records in the scheme that had
+            // it, and in older ones. It is not new to those schemes.
             let known: HashSet<_> = naming.api_keys.iter().flat_map(|it| &it.before).collect();
             added.retain(|it| !known.contains(it));
             let Some(rules) = &mut naming.rules else { continue };
@@ -64,7 +75,7 @@ impl PolicyChange<'_> {
         }
     }
 
-    /// The new credentials of the tenants that may already have records.
+    /// Returns the credentials that this change adds to tenants which may already have records.
     fn added_credentials(&self, history: &NamingHistory) -> Vec<ApiKeyOwner> {
         let [before, after] =
             [self.old, self.new].map(|it| BTreeSet::from_iter(owners(it).into_values()));
@@ -72,6 +83,7 @@ impl PolicyChange<'_> {
         tenants.extend(self.old.tenants.iter().map(|it| Some(&*it.name)));
         let mut policies =
             self.old.former.policies().iter().map(|it| &*it.policy).chain([self.old]);
+        // If a policy has admitted callers without an API key, assume that any tenant has records.
         let is_any = policies.any(|it| {
             let is_external = it.auth.jwt.is_some() || it.auth.trusted_header.is_some();
             is_external || it.auth_options.delegates() || !it.unverified_tenants().is_empty()
@@ -80,7 +92,8 @@ impl PolicyChange<'_> {
         added.filter(|(tenant, _)| is_any || tenants.contains(&Some(*tenant))).map(owned).collect()
     }
 
-    /// Each isolated operation of the new policy, with the old ones whose requests it may take.
+    /// Returns each isolated operation of the new policy, with the operations of the old policy
+    /// whose requests it may take over.
     fn isolated_successions(&self) -> Vec<(&OperationSettings, Vec<&OperationSettings>)> {
         let (old, new) = (routes(self.old, self.new), routes(self.new, self.old));
         let isolated = new.iter().filter(|(it, ..)| isolates(it));
@@ -96,7 +109,8 @@ impl PolicyChange<'_> {
     }
 }
 
-/// The operations of `policy`, each with its route's shape and whether `other` lacks that route.
+/// Returns the operations of `policy`. Each comes with the shape of its route, which is the route
+/// without parameter names, and with whether `other` lacks an operation for the same requests.
 fn routes<'a>(
     policy: &'a Policy,
     other: &Policy,

@@ -1,9 +1,13 @@
-//! Follows `former_names` from one policy to the next.
+//! Follows the `former_names` of operations from one policy to the next.
 //!
-//! A declaration joins two names into one operation, but the records from before it stay where they
-//! are. A request must therefore look under both names in every older naming. That must outlast the
-//! declaration, or removing the line would lose keys that it had found. So a former policy's
-//! declarations count too, and the census keeps that policy for the records that they lead to.
+//! Suppose that old workers claim jobs as `payouts`, and new workers as `transfers`. The operator
+//! declares `former_names = ["payouts"]` on `transfers`, which *links* the two names into one
+//! operation. The records from before that declaration keep their names. A request must therefore
+//! look under both names in every older key scheme.
+//!
+//! The link must outlast the declaration. Otherwise, removing the line from the policy would hide
+//! records that requests could find until then. So the declarations of replaced policies count too,
+//! and the census keeps a replaced policy while its declarations lead to any record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,22 +18,24 @@ use crate::config::{OperationSettings, Policy, RouteMatch};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LinkedName {
     pub(crate) name: String,
-    /// The end of the last naming under which the two names were apart.
+    /// The end of the last key scheme under which the two names were separate operations.
     pub(crate) since: NamingEnd,
 }
 
 impl Policy {
-    /// Whether this policy or a former one has `former_names`.
+    /// Whether this policy or a replaced one declares any `former_names`.
     pub(crate) fn links_names(&self) -> bool {
         self.with_former().any(|policy| !policy.by_former_name.is_empty())
     }
 
-    /// The names that the policies after `former` have joined to `name`, the earliest link first.
+    /// Returns the names that the policies after `former` have linked to `name`, directly or
+    /// through other names. The name that was linked earliest comes first.
     pub(crate) fn linked_names(&self, name: &str, former: &FormerPolicy) -> Vec<LinkedName> {
         let replaced = self.former.policies().iter().take_while(|it| it.id >= former.id);
         let changes = self.with_former().zip(replaced);
 
-        // Newest first: a request finds whatever it would have found under the policy before.
+        // Walk from the newest policy to the oldest. A request must find every record that it would
+        // have found under the previous policy, so each name found so far brings in its own links.
         let mut links = BTreeMap::<String, NamingEnd>::new();
         for (policy, replaced) in changes.filter(|(it, _)| !it.by_former_name.is_empty()) {
             let own = (name.to_owned(), replaced.end());
@@ -47,13 +53,14 @@ impl Policy {
         links
     }
 
-    /// Adds the names that this policy joins to any of `names`.
+    /// Adds to `names` every name that this policy links to one of them.
     pub(crate) fn add_linked_names(&self, names: &mut BTreeSet<String>) {
         let linked = Vec::from_iter(names.iter().flat_map(|name| self.names_of(name)));
         names.extend(linked);
     }
 
-    /// The listed operation that the declarations of former policies lead to from `name`.
+    /// Follows `name` through the `former_names` of each replaced policy, oldest first, and returns
+    /// the listed operation that it leads to in this policy.
     pub(super) fn declared_successor(&self, name: &str) -> Option<RouteMatch<'_>> {
         let mut name = name.to_owned();
         for former in self.former.policies().iter().rev() {
@@ -64,7 +71,8 @@ impl Policy {
 }
 
 impl<'a> PolicyChange<'a> {
-    /// Whether a worker that named `old` may now get `new`, by the same name.
+    /// Whether some operation name leads to `old` under the old policy and to `new` under the new
+    /// policy. A worker that keeps sending that name then moves from `old` to `new`.
     pub(super) fn shares_name(&self, old: &OperationSettings, new: &OperationSettings) -> bool {
         let leads_to_both = |name: &String| {
             let before = self.old.of_record(name);
@@ -76,7 +84,8 @@ impl<'a> PolicyChange<'a> {
             || old.former_names().iter().chain(new.former_names()).any(leads_to_both)
     }
 
-    /// The former names, in either policy, that the change gives to another operation.
+    /// Returns the names that are former names in either policy, and that lead to a different
+    /// operation after the change.
     pub(super) fn redirected_names(&self) -> Vec<&'a String> {
         let old = self.old;
         let new = self.new;

@@ -1,4 +1,14 @@
-//! The other paths under which a former policy may have stored a request.
+//! Finds the other paths under which a previous key scheme may have stored a request.
+//!
+//! A record's name can include the request's path, and a retry may use a different path than the
+//! first attempt did. Suppose that an earlier release stored `POST /Pay/7/` under exactly that
+//! path. Today, that path is a variant (a *spelling* in the code) of the route `POST /pay/{id}`. A
+//! retry to `/pay/7` must find the old record, or the payment runs again. The same is true if the
+//! first attempt used an alias, or a route that the operation has since left.
+//!
+//! A path has too many variants to try them all. A request tries the usual ones, such as the path
+//! with a trailing slash. The census collects the unusual ones that records really have, in
+//! [`FoundSpellings`], and a request tries those too.
 
 use std::collections::BTreeSet;
 
@@ -10,18 +20,22 @@ use crate::config::{
     OperationSettings, Policy, RequestPath, Route, RouteMatch, parse_unlisted, spelling,
 };
 
-/// The most unusual spellings that one request looks up in one former naming.
+/// The maximum number of patterns, and of unusual variants, that are tried for one path in one
+/// previous key scheme.
 const LOOKUPS_MAX: usize = 16;
 
-/// Bounds the work for a record whose path has very many segments.
+/// The maximum number of leading segments that are tried as an application's root path. This bounds
+/// the work for a record whose path has very many segments.
 const ROOT_SEGMENTS_MAX: usize = 16;
 
-/// Bounds the patterns, and the single paths, that a former naming lists. A record under a further
-/// one is found by a retry that spells its path in the same way.
+/// The size at which a previous key scheme stops collecting patterns. The same limit applies
+/// separately to whole paths. A record whose variant is left out is still found by a retry that
+/// uses the same variant.
 const SPELLINGS_BYTES_MAX: usize = 32 << 10;
 
 impl FormerPolicy {
-    /// The paths, besides `sent`, at which the first attempt of a request may have arrived.
+    /// Returns the paths, besides `sent`, at which the first attempt of a request may have arrived
+    /// under this replaced policy.
     pub(crate) fn other_paths(
         &self,
         active: &Policy,
@@ -62,6 +76,7 @@ impl FormerPolicy {
             let unusual = self.spellings.get(&spelling::outline(&path)).into_iter().flatten();
             paths.extend(unusual.filter(|it| is_same(it)).take(LOOKUPS_MAX).cloned());
         }
+        // The operation may also have had a different route, under its own name or a linked one.
         let change = PolicyChange { old: &self.policy, new: active };
         let links = active.linked_names(&route.name, self);
         let names = links.iter().map(|link| &link.name).chain([&route.settings.name]);
@@ -73,8 +88,11 @@ impl FormerPolicy {
         paths
     }
 
-    /// Spellings of `path` that this policy gave to a catch-all instead of the path's own route.
-    /// One is enough to find a catch-all's record, unless the rest of the path is in its name.
+    /// Returns variants of `path` that this policy gave to a different operation than the path's
+    /// own, usually a catch-all route.
+    ///
+    /// One variant is enough to find a catch-all's record, unless the record's name includes the
+    /// rest of the path.
     fn caught_spellings(&self, service: Option<&str>, method: &Method, path: &str) -> Vec<String> {
         let operation_of = |path: &str| self.policy.matching_in(service, method, path).settings;
         let own = operation_of(path);
@@ -85,7 +103,7 @@ impl FormerPolicy {
 
         let mut spellings =
             Vec::from_iter(catch_alls.filter_map(|route| route.spelling_in_rest(path)));
-        // The most common other spelling adds or omits the trailing slash.
+        // The most common variant adds or omits the trailing slash.
         spellings.push(path.strip_suffix('/').map_or_else(|| format!("{path}/"), str::to_owned));
         spellings.retain(|spelling| operation_of(spelling).name != own.name);
         spellings
@@ -95,19 +113,24 @@ impl FormerPolicy {
         self.patterns.iter().filter_map(|it| it.strip_prefix(method.as_str())?.strip_prefix(' '))
     }
 
-    /// Whether some client sent the requests of `route` to a path that was not its own then.
+    /// Whether this scheme's records show that a client sent requests of `route` to a path which
+    /// did not belong to that route at the time.
     pub(crate) fn was_respelled(&self, route: &Route) -> bool {
         self.patterns_of(route.method()).any(|it| route.pattern_of(it).is_some())
     }
 }
 
-/// What [`FormerPolicy::other_paths`] must be told to find a naming's records.
+/// The path variants that the census has found in the records of one previous key scheme.
+/// [`FormerPolicy::other_paths`] needs them to find those records.
 #[derive(Default)]
 pub(crate) struct FoundSpellings {
+    /// Variants of listed routes, with `{}` for each parameter, such as `POST /Pay/{}/`.
     patterns: BoundedSet,
+    /// Whole paths that neither a usual variant nor a pattern produces.
     paths: BoundedSet,
 }
 
+/// A set that ignores insertions once its texts have reached [`SPELLINGS_BYTES_MAX`].
 #[derive(Default)]
 struct BoundedSet {
     texts: BTreeSet<String>,
@@ -123,12 +146,14 @@ impl BoundedSet {
 }
 
 impl FoundSpellings {
-    /// Adds the spelling in a record's `operation`. One pattern covers any number of records.
+    /// Notes the path variant in a record's `operation` name, if `former` stored the record as an
+    /// unlisted route. One pattern covers any number of records.
     pub(crate) fn add(&mut self, former: &FormerPolicy, active: &Policy, operation: &str) {
         let stored = former.policy.of_record(operation);
         let unlisted = parse_unlisted(stored.name_in_policy()).filter(|_| !stored.listed);
         let Some((method, path)) = unlisted else { return };
-        // Middleware may have routed the path below a root, which the record does not show.
+        // The application may be mounted under a root path such as `/api`, so that middleware
+        // routed only the rest of the path. The record does not show the root, so try each prefix.
         for (root, _) in path.match_indices('/').take(ROOT_SEGMENTS_MAX + 1) {
             let route = active.matching_in(stored.service, &method, &path[root..]);
             if root == 0 || route.listed {
@@ -149,6 +174,7 @@ impl FoundSpellings {
         }
     }
 
+    /// Replaces the variants in `rules` with the ones that were found.
     pub(crate) fn note_in(&self, rules: &mut FormerRules) {
         rules.spellings.clone_from(&self.paths.texts);
         rules.patterns.clone_from(&self.patterns.texts);
@@ -156,7 +182,10 @@ impl FoundSpellings {
 }
 
 impl<'a> PolicyChange<'a> {
-    /// The route that `new` had under `name`, if no other operation has either route.
+    /// Returns the route that `new` had under `name` in the old policy, if its route has changed.
+    ///
+    /// Returns `None` if a different operation of the same service now has the old route, or used
+    /// to have the new route.
     fn moved_from(&self, name: &str, new: &OperationSettings) -> Option<&'a Route> {
         let old = self.old.listed_as(name)?;
         let (from, to) = old.route.as_ref().zip(new.route.as_ref()).filter(|it| it.0 != it.1)?;
@@ -168,7 +197,9 @@ impl<'a> PolicyChange<'a> {
         (!is_taken(self.new, new, from) && !is_taken(self.old, old, to)).then_some(from)
     }
 
-    /// A warning for each operation that may have moved without taking its keys along.
+    /// Returns a warning for each route that may have moved without its keys. That is suspected if
+    /// one operation is removed and another with the same method is added, and neither a name nor
+    /// an alias connects them.
     pub(crate) fn move_warnings(&self) -> Vec<String> {
         fn only_in<'p>(policy: &'p Policy, other: &Policy) -> Vec<&'p Route> {
             let is_kept = |route: &Route| {

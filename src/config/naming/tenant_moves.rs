@@ -1,7 +1,15 @@
-//! Finds the callers whom a policy change may give to another tenant.
+//! Finds the callers whom a policy change may move to a different tenant.
 //!
-//! A former naming leads such callers to their records, but a request that a restored backup lacks
-//! has none. Only the policies say which tenant it belonged to.
+//! Normally such a move is safe, because a previous key scheme leads the caller to its old records.
+//! But a request that a restored backup lacks has no record, and only the quarantine of its tenant
+//! keeps it from running again. Suppose that an API key moves from `acme`, which is in quarantine,
+//! to `globex`, whose quarantine has ended. A retry with that API key would run again. Only the two
+//! policies show that the request used to belong to `acme`.
+//!
+//! Callers also move if a method under `[auth]` changes, or an operation's `tenant` setting. This
+//! module lists the moves that a change may cause, and `service::quarantine` decides which of them
+//! are dangerous. Below, a *delegate* is passthrough or forward auth: a method that leaves unknown
+//! credentials to the API or to its auth endpoint.
 
 use std::collections::BTreeSet;
 
@@ -12,25 +20,26 @@ use crate::config::{CredentialSource, ForwardTenant, OperationSettings, Policy};
 /// Where a policy gets a caller's tenant from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TenantSource<'a> {
+    /// The policy itself names the tenant.
     Fixed(&'a str),
-    /// A claim of the caller's token.
+    /// The claim with this name in the caller's token.
     Claim(&'a str),
-    /// A header from a trusted proxy or an auth endpoint.
+    /// The header with this name, from a trusted proxy or an auth endpoint.
     Header(&'a str),
 }
 
-/// The callers that move.
+/// The group of callers that a move affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Movers<'a> {
     /// The holder of the API key with this digest.
     ApiKey([u8; 32]),
-    /// Those of a method under `[auth]`.
+    /// The callers that a method under `[auth]` identifies.
     Method,
-    /// Those of this operation of the old policy.
+    /// The callers of the old policy's operation with this name.
     Operation(&'a str),
 }
 
-/// Some callers' change of tenant.
+/// The move of a group of callers from one tenant to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TenantMove<'a> {
     movers: Movers<'a>,
@@ -38,10 +47,11 @@ pub(crate) struct TenantMove<'a> {
     pub(crate) to: TenantSource<'a>,
 }
 
-/// A move, and the only operation of the new policy that it concerns. `None` stands for all.
+/// A move, and the one operation of the new policy that it affects. `None` means that it affects
+/// every operation.
 pub(crate) type MoveTo<'a> = (TenantMove<'a>, Option<&'a str>);
 
-/// A method under `[auth]`.
+/// An authentication method under `[auth]`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Method<'a> {
     kind: Kind<'a>,
@@ -50,34 +60,38 @@ struct Method<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind<'a> {
-    /// It precedes every credential.
+    /// A trusted proxy's header, which takes precedence over every credential.
     Proxy,
-    /// Tokens of this issuer. Those of any other are left to passthrough or forward auth.
+    /// JWTs from this issuer. Tokens from any other issuer are left to passthrough or forward auth.
     Token(&'a str),
-    /// Passthrough or forward auth, which gets these credentials if nothing else recognizes them.
+    /// Passthrough or forward auth. It gets the credentials in these places, if no other method
+    /// recognizes them.
     Delegate(&'a [CredentialSource]),
 }
 
-/// A method of one policy, compared with those of the other.
+/// An authentication method of one policy, and how it differs from the other policy's methods.
 struct Compared<'a> {
     tenant: TenantSource<'a>,
     is_proxy: bool,
     is_token: bool,
     is_delegate: bool,
-    /// Whether it is a delegate, and the other policy has none. Only that one verifies long tokens.
+    /// Whether this method is a delegate, and the other policy has no delegate. A very long JWT is
+    /// left to the delegate if there is one, so only the other policy verifies such a token.
     takes_long_tokens: bool,
-    /// Whether the other policy lacks it.
+    /// Whether the other policy lacks an identical method.
     is_changed: bool,
-    /// Whether the other policy also lacks a method that [stands in](Kind::stands_in_for) for it.
+    /// Whether the other policy also lacks a method that [can replace](Kind::stands_in_for) this
+    /// one.
     is_withdrawn: bool,
 }
 
 impl<'a> PolicyChange<'a> {
-    /// The moves that the change may cause.
+    /// Returns the moves that the change may cause.
     pub(crate) fn tenant_moves(&self) -> Vec<MoveTo<'a>> {
         let before = compare(self.old, self.new);
         let after = compare(self.new, self.old);
 
+        // Changes to API keys and to `[auth]` affect every operation.
         let mut everywhere = self.key_moves(&before, &after);
         for old in &before {
             let heirs = after.iter().filter(|new| old.trades_with(new) || new.trades_with(old));
@@ -87,6 +101,8 @@ impl<'a> PolicyChange<'a> {
             }
         }
 
+        // An operation's `tenant` setting moves callers into or out of that tenant, but only for
+        // that operation.
         let mut moves = Vec::from_iter(everywhere.into_iter().map(|moved| (moved, None)));
         for new in self.new.with_unlisted() {
             for old in self.sources(new).into_iter().filter(|old| old.is_enforced()) {
@@ -109,8 +125,11 @@ impl<'a> PolicyChange<'a> {
         moves
     }
 
-    /// The moves that the change adds to those which `between` has already made. They concern
-    /// callers that `between` does not admit, such as the holder of a key that is listed again.
+    /// Returns the moves from the old policy to the new one, without those that the intermediate
+    /// policy `between` has already made.
+    ///
+    /// The remaining moves concern callers whom `between` does not admit. For example, one change
+    /// can remove an API key, and a later change can list it again in a different tenant.
     pub(crate) fn tenant_moves_since(&self, between: &'a Policy) -> Vec<MoveTo<'a>> {
         let made = PolicyChange { old: self.old, new: between }.tenant_moves();
         let made = BTreeSet::from_iter(made.into_iter().map(|(moved, _)| moved));
@@ -124,6 +143,8 @@ impl<'a> PolicyChange<'a> {
         moves
     }
 
+    /// Returns the moves of the holders of API keys. `before` and `after` are the methods of the
+    /// old and the new policy.
     fn key_moves(&self, before: &[Compared<'a>], after: &[Compared<'a>]) -> Vec<TenantMove<'a>> {
         let old_keys = owners(self.old);
         let new_keys = owners(self.new);
@@ -131,7 +152,9 @@ impl<'a> PolicyChange<'a> {
         let changes_header =
             self.old.auth_options.api_key_header() != self.new.auth_options.api_key_header();
 
-        // Whether `method` identifies the holder of a key, which its own policy may list.
+        // Whether `method` may identify the holder of an API key. `is_listed` says whether the
+        // method's own policy lists that key. A listed key identifies its holder, unless a proxy
+        // takes precedence, or the holder sends it in a header that the policy does not read.
         let identifies = |method: &Compared<'_>, is_listed: bool| match is_listed {
             true => {
                 (method.is_proxy && method.is_changed) || (method.is_delegate && changes_header)
@@ -142,7 +165,8 @@ impl<'a> PolicyChange<'a> {
         let mut moves = Vec::new();
         for (digest, &(tenant, _)) in &old_keys {
             let owner = new_keys.get(digest).map(|&(tenant, _)| TenantSource::Fixed(tenant));
-            // A revocation must always work, so the gateway refuses that key instead.
+            // A revocation must never be refused, so it counts as no move. The gateway refuses the
+            // revoked API key instead.
             let heirs =
                 after.iter().filter(|new| !is_revocation && identifies(new, owner.is_some()));
             for to in heirs.map(|new| new.tenant).chain(owner) {
@@ -151,8 +175,9 @@ impl<'a> PolicyChange<'a> {
             }
         }
         for (digest, &(tenant, _)) in &new_keys {
-            // A key that is merely added counts as new, or no open tenant could rotate its keys. It
-            // may instead replace a method that is withdrawn.
+            // An API key that is merely added counts as a new caller. Otherwise no open tenant
+            // could rotate its keys. But if a method is withdrawn, its callers may switch to the
+            // new key.
             let was_listed = old_keys.contains_key(digest);
             let sources = before.iter().filter(|old| was_listed || old.is_withdrawn);
             for old in sources.filter(|old| identifies(old, was_listed)) {
@@ -165,7 +190,8 @@ impl<'a> PolicyChange<'a> {
 }
 
 impl Kind<'_> {
-    /// Whether it reads every credential that `other` does, so that no caller needs an API key.
+    /// Whether this method reads every credential that `other` reads, so that no caller of `other`
+    /// needs to switch to an API key.
     fn stands_in_for(self, other: Self) -> bool {
         match (self, other) {
             (Self::Delegate(own), Self::Delegate(sources)) => {
@@ -178,19 +204,21 @@ impl Kind<'_> {
 }
 
 impl Compared<'_> {
-    /// Whether adding or removing this method moves callers between it and `other`.
+    /// Whether adding or removing this method may move callers between it and `other`, which is a
+    /// method of the other policy.
     fn trades_with(&self, other: &Self) -> bool {
         (self.is_changed && (self.is_proxy || other.is_changed || other.is_delegate))
             || (self.takes_long_tokens && other.is_token)
     }
 }
 
-/// The tenant of the callers whom the operation does not identify.
+/// Returns the tenant of the operation's anonymous clients, if it admits any.
 fn guests(operation: &OperationSettings) -> Option<TenantSource<'_>> {
     operation.callers.tenant.as_deref().map(TenantSource::Fixed)
 }
 
-/// The tenants that `other`, an operation of `policy`, may find for the guests of `operation`.
+/// Returns the tenants that `other` may assign, by authenticating them, to callers whom `operation`
+/// treats as anonymous clients. `other` is an operation of `policy`, whose methods are `methods`.
 fn counterparts<'a>(
     operation: &OperationSettings,
     other: &OperationSettings,
@@ -201,7 +229,8 @@ fn counterparts<'a>(
         return BTreeSet::new();
     }
 
-    // Other guests send no token or API key, but may send a cookie or pass through a proxy.
+    // If `operation` ignores credentials, its callers may send any credential. Otherwise its
+    // anonymous clients send no token or API key, but may send a cookie or pass through a proxy.
     let sends_anything = operation.callers.ignores_credentials;
     let identifying = methods.iter().filter(|method| {
         sends_anything || (method.is_changed && (method.is_proxy || method.is_delegate))
@@ -213,7 +242,7 @@ fn counterparts<'a>(
     tenants
 }
 
-/// The methods of `policy`, compared with those of `other`.
+/// Returns the methods of `policy`, each compared with the methods of `other`.
 fn compare<'a>(policy: &'a Policy, other: &'a Policy) -> Vec<Compared<'a>> {
     let others = methods(other);
     let compared = methods(policy).into_iter().map(|method| Compared {

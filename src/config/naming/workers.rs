@@ -1,9 +1,15 @@
-//! Warns of the changes after which an old and a new worker give one job two records.
+//! Warns of policy changes after which an old and a new worker may both run the same job.
 //!
-//! Former namings find the keys from before a change. They cannot help a new key, whose record
-//! follows from the active policy and from what its worker sends. The gateway and middleware send
-//! the request itself, but a worker sends an operation's name and lists of values, and an old
-//! worker's may still be valid with another meaning. Only the user knows whether that happens.
+//! Suppose that `payouts` is renamed to `transfers`, and the workers are redeployed one by one. A
+//! new job is delivered twice: to an old worker, which claims it as `payouts`, and to a new worker,
+//! which claims it as `transfers`. The two claims get different records, so the job runs twice.
+//!
+//! Previous key schemes cannot prevent this. They find the keys from before a change, but a new
+//! key's record name depends only on the active policy and on what the worker sends. The gateway
+//! and middleware are not affected, because they derive the name from the request itself. A worker
+//! sends an operation's name and lists of values, and what an old worker sends may still be valid
+//! with a different meaning. Only the user knows whether such workers exist, so these are warnings
+//! and not errors.
 
 use http::HeaderMap;
 
@@ -11,17 +17,18 @@ use super::PolicyChange;
 use crate::config::policy::services::qualify;
 use crate::config::{OperationSettings, Policy, Protect, Route, Source, parse_unlisted};
 
-/// A rule and its message.
+/// The name of a warning's rule, such as `operation-renamed`, and its message.
 type Warning = (&'static str, String);
 
-/// An operation of the new policy, and the routes that it did not have under its name before.
+/// An operation of the new policy, and the routes that it has gained. A route is gained if the old
+/// policy did not have it under the operation's name.
 struct Gain<'a> {
     operation: &'a OperationSettings,
     routes: Vec<&'a Route>,
 }
 
 impl<'a> PolicyChange<'a> {
-    /// The warnings for workers that outlive the change.
+    /// Returns the warnings that apply if old workers keep running after the change.
     pub(crate) fn worker_warnings(&self) -> Vec<Warning> {
         let gains = self.gains();
         let mut warnings = Vec::new();
@@ -44,6 +51,7 @@ impl<'a> PolicyChange<'a> {
         warnings
     }
 
+    /// Returns the protected operations of the new policy that have gained a route.
     fn gains(&self) -> Vec<Gain<'a>> {
         let protected = self.new.listed().filter(|operation| !operation.is_exempt);
         let gains = protected.map(|operation| {
@@ -53,27 +61,30 @@ impl<'a> PolicyChange<'a> {
         gains.filter(|gain| !gain.routes.is_empty()).collect()
     }
 
-    /// The operation that seems to have taken some or all of the work of `old`.
+    /// Guesses which operation of the new policy has taken over some or all of the work of `old`.
     fn heir(&self, old: &OperationSettings, gains: &[Gain<'a>]) -> Option<&'a OperationSettings> {
         let is_lost = |route: &&Route| has_route(old, route) && !keeps(self.new, old, route);
         let on_its_route = gains.iter().filter(|gain| gain.routes.iter().any(is_lost));
         let on_its_route = on_its_route.max_by_key(|gain| gain.operation.service == old.service);
 
-        // A worker that names a route follows it, and `route-moved` covers a route that is gone.
+        // An operation that now has a route of `old` is the best guess. If `old` is named after its
+        // route, guess no further: a worker that names a route follows that route, and the warning
+        // `route-moved` covers a route that is gone.
         if on_its_route.is_some() || own_name(self.old, old).is_none() {
             return on_its_route.map(|gain| gain.operation);
         }
         if self.new.listed_as(&old.name).is_some() {
             return self.split_from(old, gains);
         }
-        // Among several, a guess could join two unrelated operations.
+        // Assume a rename only if exactly one operation was added. With several, a wrong guess
+        // could make the user link two unrelated operations.
         self.merged_into(old).or_else(|| match self.added(gains)[..] {
             [only] => Some(only),
             _ => None,
         })
     }
 
-    /// A new operation with a narrower route than `old`.
+    /// Returns an operation that has gained a narrower route, whose requests `old` used to match.
     fn split_from(
         &self,
         old: &OperationSettings,
@@ -89,13 +100,15 @@ impl<'a> PolicyChange<'a> {
         gains.iter().find(is_part).map(|gain| gain.operation)
     }
 
-    /// The operation with a wider route than `old`, which is gone.
+    /// Returns the operation whose wider route now matches the requests of `old`, which was
+    /// removed.
     fn merged_into(&self, old: &OperationSettings) -> Option<&'a OperationSettings> {
         let wider = serving(self.new, old, old.route.as_ref()?)?;
         own_name(self.new, wider).is_some().then_some(wider)
     }
 
-    /// The new operations that continue no other.
+    /// Returns the operations of the new policy that share neither a name nor a route with any
+    /// operation of the old policy.
     fn added(&self, gains: &[Gain<'a>]) -> Vec<&'a OperationSettings> {
         let continues = |new: &OperationSettings, other: &OperationSettings| {
             self.shares_name(other, new) || new.routes().any(|route| has_route(other, route))
@@ -104,8 +117,10 @@ impl<'a> PolicyChange<'a> {
         added.filter(|new| !self.old.listed().any(|other| continues(new, other))).collect()
     }
 
-    /// Warns if `old` is gone without an evident heir. Most removals have none, so this takes new
-    /// operations beside it, or money.
+    /// Warns if `old` was removed, and no operation has evidently taken over its work.
+    ///
+    /// Most removed operations have no successor. So this warns only if `old` had `money = true`,
+    /// or if the change also adds operations.
     fn of_removal(&self, old: &OperationSettings, gains: &[Gain<'a>]) -> Option<Warning> {
         let former = &old.name;
         let is_gone = own_name(self.old, old).is_some() && self.new.listed_as(former).is_none();
@@ -118,7 +133,7 @@ impl<'a> PolicyChange<'a> {
         (is_gone && is_notable).then_some(("operation-renamed", message))
     }
 
-    /// Warns unless the name of `old` still leads to the records of `heir`.
+    /// Warns unless the name of `old` still leads to the records of `successor`.
     fn of_name(&self, old: &OperationSettings, heir: &OperationSettings) -> Option<Warning> {
         let former = &old.name;
         let current = &heir.name;
@@ -146,14 +161,15 @@ impl<'a> PolicyChange<'a> {
         Some(("operation-renamed", message))
     }
 
-    /// Warns if an operation of all services gets its requests from another one, which changes the
-    /// prefix of its name.
+    /// Warns if an operation that applies to all services now gets its requests through a different
+    /// service. That changes the service prefix in the name that a worker sends.
     fn of_service(&self, old: &OperationSettings, new: &OperationSettings) -> Option<Warning> {
         let route =
             new.route.as_ref().filter(|_| old.service.is_none() && new.service.is_none())?;
         own_name(self.old, old)?;
 
-        // The route does not show its host, so only the removal of such a service is a sign.
+        // A route does not show its host. If services are selected by host, the only sign of a move
+        // is therefore that such a service was removed.
         let removed = only_by_host(self.old, self.new, route);
         let added = removed.and_then(|_| only_by_host(self.new, self.old, route));
         let before = by_path(self.old, old.route.as_ref()?).or(removed);
@@ -165,7 +181,7 @@ impl<'a> PolicyChange<'a> {
             return None;
         }
 
-        // The operation may still be needed in other services, which a copy leaves as they are.
+        // Other services may still need the operation, so suggest a copy, which leaves them alone.
         let name = &new.name;
         let subject = match (before, after) {
             (Some(_), Some(service)) => format!("a copy of {name:?} has service = {service:?} and"),
@@ -182,6 +198,8 @@ impl<'a> PolicyChange<'a> {
     }
 }
 
+/// Returns the warning for an operation `current` that takes requests from `former`, while `former`
+/// still exists.
 fn split(former: &str, current: &str) -> Warning {
     let message = format!(
         "{current:?} takes requests from {former:?}, which keeps its own keys; a job that reaches \
@@ -190,8 +208,11 @@ fn split(former: &str, current: &str) -> Warning {
     ("operation-split", message)
 }
 
-/// Warns if the values that an old worker lists are still accepted, but stand for other fields.
-/// A list of another length is refused, except that any list passes for a plain key.
+/// Warns if the values that an old worker sends for `scope_by` or `natural_key` are still accepted,
+/// but now stand for different fields.
+///
+/// A list of the wrong length is refused, so a change of length needs no warning. The exception is
+/// the removal of `natural_key`, because any list is accepted as a plain key.
 fn of_values(label: &str, old: &OperationSettings, new: &OperationSettings) -> Vec<Warning> {
     let fields = |sources: &[Source]| Vec::from_iter(sources.iter().map(Source::to_string));
     let is_replaced =
@@ -215,7 +236,8 @@ fn of_values(label: &str, old: &OperationSettings, new: &OperationSettings) -> V
     changes.into_iter().filter(|(is_changed, ..)| *is_changed).map(warning).collect()
 }
 
-/// The operation's name without its service, unless it is named after its route.
+/// Returns the operation's name without its service prefix, or `None` if it is named after its
+/// route.
 fn own_name<'o>(policy: &Policy, operation: &'o OperationSettings) -> Option<&'o str> {
     Some(policy.services.split(&operation.name).1).filter(|name| parse_unlisted(name).is_none())
 }
@@ -224,14 +246,15 @@ fn has_route(operation: &OperationSettings, route: &Route) -> bool {
     operation.routes().any(|own| own.ambiguous_with(route))
 }
 
-/// Whether `policy` has this route under the name of another policy's `operation`.
+/// Whether `policy` has an operation with `route` and with the name of `operation`, which belongs
+/// to the other policy.
 fn keeps(policy: &Policy, operation: &OperationSettings, route: &Route) -> bool {
     let namesake = policy.by_name.get(&operation.name);
     namesake.is_some_and(|index| has_route(&policy.operations[*index], route))
 }
 
-/// The operation of `policy` that matches a route of another policy's `operation`. A catch-all does
-/// not count, because it stands for many handlers.
+/// Returns the protected operation of `policy` that matches `route`, which is a route of the other
+/// policy's `operation`. A catch-all does not count, because it stands for many handlers.
 fn serving<'p>(
     policy: &'p Policy,
     operation: &OperationSettings,
@@ -245,11 +268,13 @@ fn serving<'p>(
     (matched.listed && !matched.settings.is_exempt && !is_catch_all).then_some(&**matched.settings)
 }
 
+/// Returns the service that the path of `route` selects, without regard to hosts.
 fn by_path<'p>(policy: &'p Policy, route: &Route) -> Option<&'p str> {
     policy.services.select(route.path(), &HeaderMap::new())
 }
 
-/// A service that `other` lacks, if hosts decide which service of `policy` has the route.
+/// Returns a service that `policy` has and `other` lacks, provided that the request's host decides
+/// which service of `policy` gets `route`.
 fn only_by_host<'p>(policy: &'p Policy, other: &Policy, route: &Route) -> Option<&'p str> {
     let others = other.services.names();
     let own = policy.services.names().into_iter().find(|name| !others.contains(name));
