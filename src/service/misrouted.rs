@@ -1,7 +1,15 @@
-//! Keeps a router's answer to one spelling of a path from being replayed to another.
+//! Discards a stored routing error when the client retries with a different variant of the path.
 //!
-//! A handler can send the same statuses, so such a response is stored like any other, and a retry
-//! with the same spelling gets it. Only a retry with another spelling removes it.
+//! Suppose that the API's router answers `POST /orders/` with 404, and the client retries
+//! `POST /orders` with the same key. oncegate treats both path variants (*spellings* in the code)
+//! as one request, so it would replay the 404. But no handler has run, and the retry must run. We
+//! therefore discard the stored 404. The same applies to a router's 405, and to its 301 from one
+//! variant to another.
+//!
+//! A handler can send the same statuses after it has had an effect. So the response is first stored
+//! like any other, and a retry with the same path variant gets a replay. Only a retry with a
+//! different variant removes the record, and only if the response evidently came from the router,
+//! as Express's `Cannot POST /orders/` does. `protocols::effect::router` recognizes such pages.
 
 use std::time::Instant;
 
@@ -21,11 +29,15 @@ use crate::config::{OperationSettings, spelling};
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::effect::router::{self, Rejection};
 
-/// The header of a [`shadow_mark`].
+/// The name of the header that [`shadow_mark`] returns.
 const SHADOW_MARK: &str = "idempotency-spelling";
 
-/// Marks a router's answer to `path` in a shadow record, which keeps neither paths nor content.
-/// The value is the digest of the path that it is replayed to.
+/// Returns a header to store with a response in shadow mode, if the API's router sent that response
+/// instead of a handler.
+///
+/// A shadow record keeps neither the request's path nor the response's content, so the check cannot
+/// wait for the retry. The header's value is the digest of `path`, which is the only path variant
+/// that the response counts as a replay for.
 pub(crate) fn shadow_mark(
     operation: &OperationSettings,
     path: &str,
@@ -46,41 +58,52 @@ pub(crate) fn shadow_mark(
     is_routers.then(|| StoredHeader { name: SHADOW_MARK.to_owned(), value: digest(path) })
 }
 
-/// `is_routers` judges the page, with the arguments of [`Rejection::is_routers`].
+/// Whether a 404 or 405 for `path` came from the API's router instead of a handler.
+///
+/// `is_routers` examines the response's body, and takes the arguments of [`Rejection::is_routers`]:
+/// the path's hash, and whether a framework's default error page is evidence enough.
 fn is_routers_rejection(
     operation: &OperationSettings,
     path: &str,
     status: u16,
     is_routers: impl FnOnce(u32, bool) -> bool,
 ) -> bool {
-    // The policy declares that a handler serves its routes and aliases.
+    // By listing a route or an alias, the policy declares that a handler serves exactly that path.
     if operation.routes().any(|route| route.is_spelled_by(path)) {
         return false;
     }
-    // Even a strict router may decode a path before it compares it.
+    // Even a strict router may decode a path before it compares it. A path therefore counts as a
+    // variant only if it still matches none of the operation's routes after normalization.
     let is_misspelled = operation.route.is_some()
         && !operation.routes().any(|route| route.is_of(route.method(), path));
-    // An application may serve both spellings, and its handlers send the stock 404 too.
+    // A default 404 page proves nothing: the application may serve both variants, and its handlers
+    // send that page too. A default page is trusted only for a 405.
     let trusts_stock_page = is_misspelled && status == 405;
     is_routers(router::path_hash(path), trusts_stock_page)
 }
 
+/// Returns the first 8 bytes of the SHA-256 of `path`, in hexadecimal.
 fn digest(path: &str) -> Vec<u8> {
     Sha256::digest(path)[..8].iter().flat_map(|it| format!("{it:02x}").into_bytes()).collect()
 }
 
-/// Whether `decided` replays a response that a router may have sent.
+/// Whether `decided` replays a response that a router may have sent. This check needs no I/O, and
+/// tells the caller whether to call [`discard`].
 pub(crate) fn is_possible(decided: &CommandOutput) -> bool {
     matches!(&decided.outcome, Outcome::Replay(it)
         if router::may_send(it.response.status) && it.newest.is_none())
 }
 
-/// Removes the record of `claim` if it holds a router's answer to another spelling.
+/// Removes the record of `claim` if it holds a router's response to a different path variant.
+///
+/// If the record stays, returns the outcome to use instead. That is `decided` itself if the replay
+/// is valid, `Superseded` if the record has changed in the meantime, and `Indeterminate` if the
+/// router sent the response but an earlier attempt may have run.
 ///
 /// # Errors
 ///
-/// [`CheckError::ServeAgain`] once the key is free. Another error if the record cannot be read or
-/// removed.
+/// [`CheckError::ServeAgain`] once the record is removed and the key is free. Any other error means
+/// that the record could not be read or removed.
 pub(super) async fn discard(
     store: &Store,
     claim: &Claim,
@@ -101,39 +124,46 @@ pub(super) async fn discard(
     if !is_misrouted(claim, stored, operation, sent) {
         return Ok(decided);
     }
-    // An earlier attempt, or one that a backup lacks, may have reached the handler.
+    // The router rejected the last attempt, but an earlier attempt may have reached the handler. So
+    // may an attempt that a restored backup lacks. Running the retry could then repeat an effect.
     let is_restored = stored.fence.epoch() < decided.basis.epoch;
     if stored.tainted || stored.has_released_request() || is_restored {
         return Ok(CommandOutput { outcome: Outcome::Indeterminate, ..decided });
     }
     let forget = Command::Forget { name: claim.name.clone(), fence: stored.fence };
     store.submit(forget, deadline).await?;
+    // A forgotten record refuses claims for this long, until no stale replica can replay it.
     tokio::time::sleep(FORGET_WAIT.to_std()).await;
     Err(CheckError::ServeAgain)
 }
 
+/// Whether `stored` holds a router's response to a path other than `sent`, the path of the retry.
 fn is_misrouted(
     claim: &Claim,
     stored: &Generation,
     operation: &OperationSettings,
     sent: &str,
 ) -> bool {
+    // A response that an operator supplied, or that has been revised, is not a router's.
     let State::Done { revisions, by_operator: false, .. } = &stored.state else { return false };
     let [first] = &revisions[..] else { return false };
     let header = |name: &str| first.response.headers.iter().find(|it| it.name == name);
     let is_shadow = claim.name == claim.name.clone().observed();
     if let Some(mark) = header(SHADOW_MARK).filter(|_| is_shadow) {
-        // Release 0.5.0 marked the response to a listed path with the digest of its outline.
+        // Release 0.5.0 marked the response to a listed path with the digest of the path's outline,
+        // which all its variants share. Such a response stays valid for every variant.
         return ![digest(sent), digest(&spelling::outline(sent))].contains(&mark.value);
     }
     let details = match stored.recorded_attempts().last() {
         Some(attempt) => Details::of_attempt(&claim.name, attempt),
         None => Details::of(&claim.name, stored),
     };
-    // A worker, which forwards no key, has no router.
+    // A record without an upstream key comes from a worker, and no router is involved there.
     let path = details.path.filter(|_| details.upstream_key.is_some() && !details.has_path(sent));
+    // The outcome header marks a response that came from a handler.
     let Some(path) = path.filter(|_| header(OUTCOME.as_str()).is_none()) else { return false };
     let status = first.response.status;
+    // A router's redirect leads to a variant of the same path. `path_hash` is equal for variants.
     if status == 301 {
         let location = header("location").and_then(|it| router::redirected_path(&it.value));
         return location.is_some_and(|it| [path, sent].map(router::path_hash).contains(&it));
