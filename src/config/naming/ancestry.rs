@@ -76,10 +76,10 @@ impl Ancestry {
     ) -> Vec<&'a OperationSettings> {
         let step = PolicyChange { old: change.old, new: next };
         // For each ancestor in `next`, find the operations of the added policy that it took over.
-        let mut heirs = Vec::new();
-        for heir in self.periods.last_mut().into_iter().flat_map(|period| &mut period.operations) {
-            let settings = next.with_unlisted().find(|operation| operation.name == heir.name);
-            heirs.extend(settings.map(|settings| (heir, settings, step.sources(settings))));
+        let mut in_next = Vec::new();
+        for later in self.periods.last_mut().into_iter().flat_map(|period| &mut period.operations) {
+            let settings = next.with_unlisted().find(|operation| operation.name == later.name);
+            in_next.extend(settings.map(|settings| (later, settings, step.sources(settings))));
         }
 
         // A direct comparison with the active policy finds some of the ancestors. The others are
@@ -87,7 +87,7 @@ impl Ancestry {
         let mut ancestors = change.sources(active);
         let mut namesakes = ancestors.clone();
         namesakes.retain(|old| change.passes_on_name(old, active));
-        for (_, settings, sources) in heirs.iter().filter(|(heir, ..)| heir.passes_on_name) {
+        for (_, settings, sources) in in_next.iter().filter(|(later, ..)| later.passes_on_name) {
             // After an operation is removed, its name belongs to the unlisted routes until a policy
             // declares it as a former name. The chain must continue through that gap.
             let stands_for_removed = settings.route.is_none() && active.route.is_some();
@@ -102,12 +102,12 @@ impl Ancestry {
         }
 
         // Link the period of `next` to the period that is being added.
-        for (heir, settings, sources) in heirs {
+        for (later, settings, sources) in in_next {
             let is_unchanged = |old: &&OperationSettings| {
                 old.name == settings.name && has_same_route(old, settings)
             };
-            heir.sources = sources.iter().filter_map(|old| position(&ancestors, old)).collect();
-            heir.unchanged = ancestors.iter().position(is_unchanged);
+            later.sources = sources.iter().filter_map(|old| position(&ancestors, old)).collect();
+            later.unchanged = ancestors.iter().position(is_unchanged);
         }
 
         let operations =

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{FormerPolicy, NamingEnd, PolicyChange};
 use crate::config::{OperationSettings, Policy, RouteMatch};
 
-/// Another name under which a former policy may have stored an operation's records.
+/// A second name under which a replaced policy may have stored an operation's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LinkedName {
     pub(crate) name: String,

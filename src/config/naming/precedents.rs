@@ -56,7 +56,12 @@ pub(crate) struct Precedent {
 impl Precedent {
     /// Adds to `shared_since` the tenants in which `policy` let unverified callers share the keys
     /// of `operation`.
-    fn note_strangers(&mut self, policy: &Policy, operation: &OperationSettings, since: Timestamp) {
+    fn note_shared_tenants(
+        &mut self,
+        policy: &Policy,
+        operation: &OperationSettings,
+        since: Timestamp,
+    ) {
         for tenant in tenants_with_strangers(policy, operation) {
             let earliest = self.shared_since.entry(tenant.to_owned()).or_insert(since);
             *earliest = since.min(*earliest);
@@ -103,7 +108,7 @@ impl Precedents {
             let Some(precedent) = self.0.get_mut(&new.name) else { continue };
             for old in precedent.ancestry.add(new, change, next, during.end) {
                 comparison.narrow(precedent, old, new);
-                precedent.note_strangers(change.old, old, during.start);
+                precedent.note_shared_tenants(change.old, old, during.start);
             }
         }
     }
@@ -117,7 +122,7 @@ impl Precedents {
             let old = change.old.listed().find(|old| has_same_route(old, new));
             let Some((old, precedent)) = old.zip(self.0.get_mut(&new.name)) else { continue };
             precedent.drain = precedent.drain.max(drain(old));
-            precedent.note_strangers(change.old, old, Timestamp::ZERO);
+            precedent.note_shared_tenants(change.old, old, Timestamp::ZERO);
             precedent.keeps_journal &= old.resume.is_some() && old.name == new.name;
             if !old.forwards_key_like(new) || (new.is_key_scoped && old.name != new.name) {
                 precedent.keeps_key = false;

@@ -80,7 +80,7 @@ struct Compared<'a> {
     takes_long_tokens: bool,
     /// Whether the other policy lacks an identical method.
     is_changed: bool,
-    /// Whether the other policy also lacks a method that [can replace](Kind::stands_in_for) this
+    /// Whether the other policy also lacks a method that [can replace](Kind::can_replace) this
     /// one.
     is_withdrawn: bool,
 }
@@ -94,8 +94,9 @@ impl<'a> PolicyChange<'a> {
         // Changes to API keys and to `[auth]` affect every operation.
         let mut everywhere = self.key_moves(&before, &after);
         for old in &before {
-            let heirs = after.iter().filter(|new| old.trades_with(new) || new.trades_with(old));
-            for new in heirs {
+            let targets =
+                after.iter().filter(|new| old.swaps_callers(new) || new.swaps_callers(old));
+            for new in targets {
                 let movers = Movers::Method;
                 everywhere.push(TenantMove { movers, from: old.tenant, to: new.tenant });
             }
@@ -110,12 +111,12 @@ impl<'a> PolicyChange<'a> {
                 let mut add = |from, to| {
                     moves.push((TenantMove { movers, from, to }, Some(new.name.as_str())));
                 };
-                if let Some(from) = guests(old) {
-                    let heirs = counterparts(old, new, self.new, &after);
-                    heirs.into_iter().chain(guests(new)).for_each(|to| add(from, to));
+                if let Some(from) = anonymous_tenant(old) {
+                    let targets = authenticated_tenants(old, new, self.new, &after);
+                    targets.into_iter().chain(anonymous_tenant(new)).for_each(|to| add(from, to));
                 }
-                if let Some(to) = guests(new) {
-                    let sources = counterparts(new, old, self.old, &before);
+                if let Some(to) = anonymous_tenant(new) {
+                    let sources = authenticated_tenants(new, old, self.old, &before);
                     sources.into_iter().for_each(|from| add(from, to));
                 }
             }
@@ -167,9 +168,9 @@ impl<'a> PolicyChange<'a> {
             let owner = new_keys.get(digest).map(|&(tenant, _)| TenantSource::Fixed(tenant));
             // A revocation must never be refused, so it counts as no move. The gateway refuses the
             // revoked API key instead.
-            let heirs =
+            let targets =
                 after.iter().filter(|new| !is_revocation && identifies(new, owner.is_some()));
-            for to in heirs.map(|new| new.tenant).chain(owner) {
+            for to in targets.map(|new| new.tenant).chain(owner) {
                 let from = TenantSource::Fixed(tenant);
                 moves.push(TenantMove { movers: Movers::ApiKey(*digest), from, to });
             }
@@ -192,7 +193,7 @@ impl<'a> PolicyChange<'a> {
 impl Kind<'_> {
     /// Whether this method reads every credential that `other` reads, so that no caller of `other`
     /// needs to switch to an API key.
-    fn stands_in_for(self, other: Self) -> bool {
+    fn can_replace(self, other: Self) -> bool {
         match (self, other) {
             (Self::Delegate(own), Self::Delegate(sources)) => {
                 sources.iter().all(|source| own.contains(source))
@@ -206,20 +207,20 @@ impl Kind<'_> {
 impl Compared<'_> {
     /// Whether adding or removing this method may move callers between it and `other`, which is a
     /// method of the other policy.
-    fn trades_with(&self, other: &Self) -> bool {
+    fn swaps_callers(&self, other: &Self) -> bool {
         (self.is_changed && (self.is_proxy || other.is_changed || other.is_delegate))
             || (self.takes_long_tokens && other.is_token)
     }
 }
 
 /// Returns the tenant of the operation's anonymous clients, if it admits any.
-fn guests(operation: &OperationSettings) -> Option<TenantSource<'_>> {
+fn anonymous_tenant(operation: &OperationSettings) -> Option<TenantSource<'_>> {
     operation.callers.tenant.as_deref().map(TenantSource::Fixed)
 }
 
 /// Returns the tenants that `other` may assign, by authenticating them, to callers whom `operation`
 /// treats as anonymous clients. `other` is an operation of `policy`, whose methods are `methods`.
-fn counterparts<'a>(
+fn authenticated_tenants<'a>(
     operation: &OperationSettings,
     other: &OperationSettings,
     policy: &'a Policy,
@@ -253,7 +254,7 @@ fn compare<'a>(policy: &'a Policy, other: &'a Policy) -> Vec<Compared<'a>> {
         takes_long_tokens: matches!(method.kind, Kind::Delegate(_))
             && !other.auth_options.delegates(),
         is_changed: !others.contains(&method),
-        is_withdrawn: !others.iter().any(|other| other.kind.stands_in_for(method.kind)),
+        is_withdrawn: !others.iter().any(|other| other.kind.can_replace(method.kind)),
     });
     compared.collect()
 }

@@ -34,19 +34,19 @@ impl<'a> PolicyChange<'a> {
         let mut warnings = Vec::new();
         for old in self.old.listed().filter(|operation| !operation.is_exempt) {
             if !self.new.is_former_name(&old.name) {
-                warnings.extend(match self.heir(old, &gains) {
-                    Some(heir) => self.of_name(old, heir),
-                    None => self.of_removal(old, &gains),
+                warnings.extend(match self.likely_successor(old, &gains) {
+                    Some(successor) => self.rename_warning(old, successor),
+                    None => self.removal_warning(old, &gains),
                 });
             }
             if let Some(new) = self.new.listed_as(&old.name).filter(|new| !new.is_exempt) {
-                warnings.extend(self.of_service(old, new));
-                warnings.extend(of_values(&format!("{:?}", new.name), old, new));
+                warnings.extend(self.service_warning(old, new));
+                warnings.extend(field_warnings(&format!("{:?}", new.name), old, new));
             }
         }
 
         if self.new.protect == Protect::Keyed {
-            warnings.extend(of_values("[defaults]", self.old.defaults(), self.new.defaults()));
+            warnings.extend(field_warnings("[defaults]", self.old.defaults(), self.new.defaults()));
         }
         warnings
     }
@@ -62,7 +62,11 @@ impl<'a> PolicyChange<'a> {
     }
 
     /// Guesses which operation of the new policy has taken over some or all of the work of `old`.
-    fn heir(&self, old: &OperationSettings, gains: &[Gain<'a>]) -> Option<&'a OperationSettings> {
+    fn likely_successor(
+        &self,
+        old: &OperationSettings,
+        gains: &[Gain<'a>],
+    ) -> Option<&'a OperationSettings> {
         let is_lost = |route: &&Route| has_route(old, route) && !keeps(self.new, old, route);
         let on_its_route = gains.iter().filter(|gain| gain.routes.iter().any(is_lost));
         let on_its_route = on_its_route.max_by_key(|gain| gain.operation.service == old.service);
@@ -121,7 +125,7 @@ impl<'a> PolicyChange<'a> {
     ///
     /// Most removed operations have no successor. So this warns only if `old` had `money = true`,
     /// or if the change also adds operations.
-    fn of_removal(&self, old: &OperationSettings, gains: &[Gain<'a>]) -> Option<Warning> {
+    fn removal_warning(&self, old: &OperationSettings, gains: &[Gain<'a>]) -> Option<Warning> {
         let former = &old.name;
         let is_gone = own_name(self.old, old).is_some() && self.new.listed_as(former).is_none();
         let message = format!(
@@ -134,14 +138,18 @@ impl<'a> PolicyChange<'a> {
     }
 
     /// Warns unless the name of `old` still leads to the records of `successor`.
-    fn of_name(&self, old: &OperationSettings, heir: &OperationSettings) -> Option<Warning> {
+    fn rename_warning(
+        &self,
+        old: &OperationSettings,
+        successor: &OperationSettings,
+    ) -> Option<Warning> {
         let former = &old.name;
-        let current = &heir.name;
+        let current = &successor.name;
         let reached = self.new.named(former);
-        let leads_to_heir = reached.as_ref().is_some_and(|route| {
+        let leads_to_successor = reached.as_ref().is_some_and(|route| {
             route.settings.name == *current && (old.service.is_some() || route.name == *current)
         });
-        if leads_to_heir {
+        if leads_to_successor {
             return None;
         }
 
@@ -163,7 +171,7 @@ impl<'a> PolicyChange<'a> {
 
     /// Warns if an operation that applies to all services now gets its requests through a different
     /// service. That changes the service prefix in the name that a worker sends.
-    fn of_service(&self, old: &OperationSettings, new: &OperationSettings) -> Option<Warning> {
+    fn service_warning(&self, old: &OperationSettings, new: &OperationSettings) -> Option<Warning> {
         let route =
             new.route.as_ref().filter(|_| old.service.is_none() && new.service.is_none())?;
         own_name(self.old, old)?;
@@ -213,7 +221,7 @@ fn split(former: &str, current: &str) -> Warning {
 ///
 /// A list of the wrong length is refused, so a change of length needs no warning. The exception is
 /// the removal of `natural_key`, because any list is accepted as a plain key.
-fn of_values(label: &str, old: &OperationSettings, new: &OperationSettings) -> Vec<Warning> {
+fn field_warnings(label: &str, old: &OperationSettings, new: &OperationSettings) -> Vec<Warning> {
     let fields = |sources: &[Source]| Vec::from_iter(sources.iter().map(Source::to_string));
     let is_replaced =
         |old: &[Source], new: &[Source]| old.len() == new.len() && fields(old) != fields(new);

@@ -51,7 +51,7 @@ fn apparent_rename_is_warned_of_until_the_advised_line_is_added() {
 }
 
 #[test]
-fn removal_without_an_evident_heir_names_none() {
+fn removal_without_an_evident_successor_names_none() {
     let other = operation("transfers", "/b", "");
     let mails = operation("mails", "/c", "");
     for (before, after) in [
