@@ -51,7 +51,7 @@ pub(crate) fn shadow_mark(
         && router::handler_mark(status, &head.headers).is_none()
         && match status {
             301 => location() == Some(router::path_hash(path)),
-            _ => is_routers_rejection(operation, path, status, |path, trusts_stock_page| {
+            _ => is_router_rejection(operation, path, status, |path, trusts_stock_page| {
                 rejection.is_routers(path, trusts_stock_page)
             }),
         };
@@ -62,7 +62,7 @@ pub(crate) fn shadow_mark(
 ///
 /// `is_routers` examines the response's body, and takes the arguments of [`Rejection::is_routers`]:
 /// the path's hash, and whether a framework's default error page is evidence enough.
-fn is_routers_rejection(
+fn is_router_rejection(
     operation: &OperationSettings,
     path: &str,
     status: u16,
@@ -74,11 +74,11 @@ fn is_routers_rejection(
     }
     // Even a strict router may decode a path before it compares it. A path therefore counts as a
     // variant only if it still matches none of the operation's routes after normalization.
-    let is_misspelled = operation.route.is_some()
+    let is_variant = operation.route.is_some()
         && !operation.routes().any(|route| route.is_of(route.method(), path));
     // A default 404 page proves nothing: the application may serve both variants, and its handlers
     // send that page too. A default page is trusted only for a 405.
-    let trusts_stock_page = is_misspelled && status == 405;
+    let trusts_stock_page = is_variant && status == 405;
     is_routers(router::path_hash(path), trusts_stock_page)
 }
 
@@ -169,7 +169,7 @@ fn is_misrouted(
         return location.is_some_and(|it| [path, sent].map(router::path_hash).contains(&it));
     }
 
-    is_routers_rejection(operation, path, status, |path, trusts_stock_page| {
+    is_router_rejection(operation, path, status, |path, trusts_stock_page| {
         router::is_stored_rejection(&first.response, path, trusts_stock_page)
     })
 }
