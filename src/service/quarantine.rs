@@ -100,11 +100,11 @@ pub(super) fn rule_under(
         let lookup_max_age = lookup_max_age.map(|it| it.minus(clock.latest().since(clock.time)));
         let restored_at = restored_at(quarantine, clock);
         let ended = Endings { quarantine, scopes, policy }.of(tenant, operation, &route.name);
-        // A claim may release its own held key only if an operator has ended the quarantine, and no
-        // reconciler could still decide the key. With a reconciler, `upkeep` releases the key once
-        // no lookup is due.
+        // After an operator's ending, a claim releases its own held key, unless the operation has a
+        // reconciler. With a reconciler, `upkeep` releases the key once no lookup remains.
         let frees = ended == Some(EndedBy::Operator) && operation.reconcile.is_none();
-        // `HoldUntilDecided` and `ExemptUnlessHeld` need the feature version `ENVELOPES`.
+        // `HoldUntilDecided` and `ExemptUnlessHeld` need the feature version `ENVELOPES`. Before
+        // that version, every ending gives `Exempt`, which releases the key despite a reconciler.
         match (ended, store.supports(ENVELOPES)) {
             (None, false) => QuarantineRule::Hold { restored_at, lookup_max_age },
             (None, true) => QuarantineRule::HoldUntilDecided { restored_at, lookup_max_age },
@@ -153,10 +153,12 @@ pub(super) fn rule(client: &Client, tenant: &str, operation: &str) -> Option<Qua
 /// Returns the time from which to count the grace period of the lost cluster's requests, which may
 /// still have been running in the API at the restore.
 ///
-/// This is the start of the quarantine, unless cluster time has been set since then.
+/// This is the start of the quarantine. If cluster time has been set since then, the count starts
+/// again from that moment.
 pub(crate) fn restored_at(quarantine: &Quarantine, clock: ClusterTime) -> Timestamp {
     // Setting the clock can skip time that never passed, so only the time since `set_at` counts. If
-    // the quarantine seems to start in the future, the clock has been set back.
+    // the quarantine seems to start in the future, by more than clock skew explains, the clock has
+    // been set back.
     match quarantine.since > clock.time.plus(DRAIN_MARGIN) {
         true => clock.set_at,
         false => quarantine.since.max(clock.set_at),

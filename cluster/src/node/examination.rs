@@ -60,7 +60,7 @@ pub(super) fn serve(
 }
 
 /// Stops the shards in which the checksums show that the sender of `report` has keys that this
-/// cluster lacks. Where they cannot tell, its own account raises an alert.
+/// cluster lacks. Where they cannot tell, its self-report raises an alert.
 pub(super) async fn check_for_fork(
     integrity: &Integrity,
     router: &Router,

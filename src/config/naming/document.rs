@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use super::isolation::Isolation;
 
 /// The maximum number of previous key schemes with [`FormerRules`], each of which can add a lookup
-/// to every request. A changed tenant, a changed API key or a newly listed route adds a lookup only
-/// to its own requests, so those changes do not count.
+/// to every request. A tenant's changed home, a changed API key or a newly listed route adds a
+/// lookup only to the requests that it affects, so those changes do not count.
 pub(crate) const RULES_MAX: usize = 16;
 
 /// The previous key schemes, and when the rules for path variants changed.

@@ -166,8 +166,9 @@ impl<'a> PolicyChange<'a> {
         let mut moves = Vec::new();
         for (digest, &(tenant, _)) in &old_keys {
             let owner = new_keys.get(digest).map(|&(tenant, _)| TenantSource::Fixed(tenant));
-            // A revocation must never be refused, so it counts as no move. The gateway refuses the
-            // revoked API key instead.
+            // A revocation must never be refused. So while `[auth]` identifies callers as before, a
+            // removed API key counts as no move, even if a delegate now accepts it. Instead, the
+            // gateway refuses that key where it would lead from a closed tenant to an open one.
             let targets =
                 after.iter().filter(|new| !is_revocation && identifies(new, owner.is_some()));
             for to in targets.map(|new| new.tenant).chain(owner) {

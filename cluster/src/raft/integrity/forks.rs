@@ -44,7 +44,7 @@ pub(crate) enum ForkCheck {
     /// Nothing is left to check: the process has no writes of its own, or the shard is now stopped.
     Decided,
     /// The process's log is longer than this replica's. This replica may only be lagging, so the
-    /// check must be repeated once it has caught up or a leader has confirmed the end of the log.
+    /// check must be repeated once it has caught up or a leader has confirmed what is committed.
     AwaitsLeader,
     /// The checksums cannot tell, usually because they do not reach back to the end of the
     /// process's log.
@@ -128,8 +128,8 @@ impl Integrity {
     /// of `replica`. This node's later reports then stop that shard on every other node.
     ///
     /// The sender is a process of `peer` whose serial numbers this node does not store.
-    /// `leader_index` is the end of this cluster's log, if a leader has confirmed that since the
-    /// report arrived.
+    /// `leader_index` is the applied index of a leader that a quorum has confirmed since the report
+    /// arrived. It covers every entry that this cluster had committed by then.
     pub(crate) fn check_for_fork(
         &self,
         peer: NodeId,
