@@ -6,6 +6,8 @@
 
 mod access;
 mod expiry;
+#[cfg(test)]
+pub(crate) mod fixtures;
 mod inferred;
 mod progress;
 mod required;
@@ -358,6 +360,14 @@ pub fn is_step_name(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    mod access;
+    mod expiry;
+    mod header;
+    mod inferred;
+    mod pins;
+    mod progress;
+    mod required;
+
     use super::*;
 
     #[test]
