@@ -1,9 +1,21 @@
 //! Tests record limits, late body summaries and reads of applied state. `tests/table.rs` covers the
 //! decision table.
 
+mod claim;
+mod evidence;
 mod extensions;
+mod fixtures;
+mod hold;
+mod journals;
+mod miss;
+mod operator;
+mod quarantine;
 mod reconcile;
+mod report;
+mod restore;
+mod resumable;
 mod resume;
+mod steer;
 
 use crate::Fingerprint;
 use crate::internal::ReleaseEvidence;
@@ -91,15 +103,7 @@ fn details_of_an_omitted_body_are_added_once_and_kept() {
 }
 
 fn decided(generation: &Generation, command: &Command) -> Decision {
-    let context = Context {
-        now: NOW,
-        index: 7,
-        epoch: 0,
-        next_fence: Fence::new(0, 99),
-        quarantine: None,
-        claimable_from: 0,
-    };
-    decide(&context, Some(&generation.clone().into()), command)
+    fixtures::decided_in(&fixtures::CONTEXT, generation, command)
 }
 
 fn complete(response: StoredResponse) -> Command {

@@ -1,27 +1,15 @@
 //! Tests request details, causes and erasure.
 
+use super::fixtures::{GRANT, name, stored};
 use super::*;
 use crate::cause::Cause;
 use crate::fingerprint::{FingerprintInput, OutlineKey, Rules};
 use crate::internal::RequestDigest;
 
-const GRANT: Grant = Grant { fence: Fence::new(0, 50), token: Token::new([0; 16]) };
-
-fn name() -> RecordName {
-    RecordName::from_bytes(vec![1])
-}
-
 fn in_flight(details: &[u8]) -> Generation {
     let mut generation = generation(State::InFlight { lease_until: Timestamp::MAX }, Vec::new());
     generation.print.set_details(details.to_vec()).unwrap();
     generation
-}
-
-fn stored(generation: &Generation, command: &Command) -> Generation {
-    match decided(generation, command).next {
-        RecordChange::Put(Record::Live(next)) => *next,
-        other => panic!("expected a changed generation: {other:?}"),
-    }
 }
 
 #[test]
