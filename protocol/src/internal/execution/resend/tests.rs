@@ -1,5 +1,12 @@
 //! Runs many requests of one operation against the real shard rules, in simulated time.
 
+mod answers;
+mod backups;
+mod detours;
+mod operation;
+mod script;
+mod timing;
+
 use std::collections::BTreeMap;
 
 use super::*;
@@ -76,7 +83,7 @@ impl World {
         (seen, HolderId::of(b"", &self.serial.to_be_bytes()), Token::new([0; 16]))
     }
 
-    fn request(&mut self, key: u64, api: &dyn Fn(u64, u64) -> Api) {
+    fn claim(&mut self, key: u64) -> Claim {
         let (name, minute) =
             (RecordName::from_bytes(key.to_be_bytes().into()), Millis::new(MINUTE));
         let (seen, holder, token) = self.identity();
@@ -108,10 +115,15 @@ impl World {
             },
         };
         claim.print.set_details(vec![1]).unwrap();
+        claim
+    }
+
+    fn request(&mut self, key: u64, api: &dyn Fn(u64, u64) -> Api) {
+        let claim = self.claim(key);
         let (answer_within, seed) = (Millis::from_secs(30), self.serial ^ self.now);
         let schedule = Schedule {
             answer_within,
-            resend_for: minute,
+            resend_for: Millis::new(MINUTE),
             responds_early: self.responds_early,
             seed,
         };
