@@ -38,7 +38,8 @@ fn attempts_are_tracked_only_for_a_required_journal_with_a_path_and_no_lost_past
 
 #[test]
 fn new_journal_starts_after_a_request_that_ended_in_the_same_millisecond() {
-    let (claim, freed) = (retry_with(journal_claim()), Some(CONTEXT.watermark()));
+    let claim = retry_with(journal_claim());
+    let freed = Some(CONTEXT.watermark());
     assert_eq!(
         new_journal(&CONTEXT, &claim, freed, true, 0).unwrap().since,
         NOW.following().unwrap()

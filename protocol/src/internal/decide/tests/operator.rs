@@ -15,7 +15,8 @@ fn paid() -> Verdict {
 }
 
 fn resolve(verdict: Verdict, handover: Handover, force: bool) -> Command {
-    let (by, reason) = ("ann".to_owned(), "checked".to_owned());
+    let by = "ann".to_owned();
+    let reason = "checked".to_owned();
     Command::Resolve { name: name(), fence: FENCE, verdict, by, reason, force, handover }
 }
 
@@ -81,7 +82,8 @@ fn only_an_unforced_release_waits_for_the_drain_period() {
 
 #[test]
 fn free_key_takes_only_a_release_that_ends_its_rejected_journal() {
-    let (rejected, ending) = (rejected_after_effects(), resolve(RELEASE, END_JOURNAL, false));
+    let rejected = rejected_after_effects();
+    let ending = resolve(RELEASE, END_JOURNAL, false);
     let at_once = decided_in(&Context { now: DRAINING, ..CONTEXT }, &rejected, &ending);
     assert!(leaves_tombstone(&at_once));
     assert_eq!(at_once.outcome, RESOLVED);
@@ -173,7 +175,8 @@ fn full_record_confirms_its_latest_revision_and_takes_no_other() {
 
 #[test]
 fn erasing_an_unfinished_generation_deletes_only_its_own_stored_request() {
-    let (without, conflict) = (resuming(QUEUED, inferred()), Decision::keep(Outcome::Conflict));
+    let without = resuming(QUEUED, inferred());
+    let conflict = Decision::keep(Outcome::Conflict);
     let with = scheduled(without.clone());
     assert!(!stored(&with, &erase(FENCE)).stored.unwrap().is_kept());
     assert_eq!(decided(&with, &erase(LATER)), conflict);

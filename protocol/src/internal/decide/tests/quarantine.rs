@@ -59,7 +59,8 @@ fn expiry_frees_a_held_key_only_after_the_quarantine() {
 
 #[test]
 fn backups_request_is_not_taken_over_under_a_key_that_may_have_changed() {
-    let (claim, of_backup) = (under(UNTIL_DECIDED), deduplicated(OVER, true));
+    let claim = under(UNTIL_DECIDED);
+    let of_backup = deduplicated(OVER, true);
     assert!(forbids_takeover(&QUARANTINED, &of_backup, &claim));
     assert!(!forbids_takeover(&QUARANTINED, &of_backup, &under(HOLD)));
     assert!(!forbids_takeover(&CONTEXT, &of_backup, &claim));
