@@ -57,6 +57,27 @@ fn release_clears_a_key_in_quarantine_only_for_its_request_and_not_from_the_back
 }
 
 #[test]
+fn retry_of_a_released_request_starts_a_trail_only_in_quarantine() {
+    let has_trail = |context: Context| {
+        let mut claim = retry_with(journal_claim());
+        claim.seen.epoch = context.epoch;
+        let decision = decided_in(&context, &released_with_journal(1), &Command::Claim(claim));
+        written(decision).trail.is_some()
+    };
+    assert!(has_trail(QUARANTINED));
+    assert!(!has_trail(CONTEXT));
+}
+
+#[test]
+fn release_that_ended_a_journal_lapses_only_after_its_last_moment() {
+    let freed = resuming(QUEUED, inferred()).with_ended_journal().freed(&CONTEXT);
+    let Record::Live(generation) = &freed else { panic!("the count of journals is lost") };
+    let last = generation.release.unwrap().keep_until;
+    assert!(matches!(Row::at(last, Some(&freed)), Row::Released(..)));
+    assert!(matches!(Row::at(last.plus(Millis::new(1)), Some(&freed)), Row::Lapsed(_)));
+}
+
+#[test]
 fn next_request_is_restored_only_if_the_freed_key_had_a_restored_journal() {
     let is_restored = |journal: Journal| {
         let generation = resuming(QUEUED, journal).with_ended_journal();

@@ -128,6 +128,18 @@ fn a_new_copy_is_never_behind_the_shards_own_time() {
 }
 
 #[test]
+fn reply_from_an_earlier_position_does_not_set_the_next_copy_back() {
+    let mut life = Life::begin();
+    life.claims();
+    for index in [50, 45] {
+        let basis = ShardPosition { epoch: 0, index, time: leader_time(BEGUN) };
+        let decided = CommandOutput { outcome: Outcome::Superseded, basis };
+        life.handle(Event::Reply { number: life.number, reply: Ok(decided) });
+        assert_eq!(life.claims().seen.index, 50);
+    }
+}
+
+#[test]
 fn superseded_copies_are_bounded_and_never_end_the_attempt() {
     let mut life = Life::begin();
     life.claims();
@@ -235,6 +247,38 @@ fn rounds_of_claiming_are_bounded() {
 }
 
 #[test]
+fn new_round_needs_a_copy_to_spare() {
+    let released_after = |copies| {
+        let mut life = Life::begin();
+        for _ in 1..copies {
+            life.claims();
+            life.reply(Outcome::Superseded);
+        }
+        life.claims();
+        life.reply(Outcome::Spent { grant: grant() });
+        life.releases();
+        life.reply(Outcome::Released);
+        life
+    };
+    released_after(COPIES_MAX - 1).claims();
+    released_after(COPIES_MAX).ends_with(ClientResponse::ShardUnavailable);
+}
+
+#[test]
+fn new_round_begins_only_before_the_claim_times_out() {
+    let released_after = |wait| {
+        let mut life = Life::begin();
+        life.claims();
+        life.reply(Outcome::Spent { grant: grant() });
+        life.releases();
+        life.at(BEGUN + wait).reply(Outcome::Released);
+        life
+    };
+    released_after(CLAIM_TIMEOUT.get() - 1).claims();
+    released_after(CLAIM_TIMEOUT.get()).ends_with(ClientResponse::ShardUnavailable);
+}
+
+#[test]
 fn claim_without_a_reply_is_abandoned_only_after_a_late_read() {
     let mut life = Life::begin();
     life.claims();
@@ -277,6 +321,21 @@ fn claim_without_a_reply_is_abandoned_after_shard_time_steps_back() {
     let rewound = RecordAt { at: crate::Timestamp::from_millis(1), record: None };
     life.handle(Event::Read { number: life.number, reply: Ok(rewound) });
     life.ends();
+}
+
+#[test]
+fn shard_time_has_stepped_back_only_if_the_copy_would_stay_open_for_over_a_minute() {
+    let read_with_ttl_left = |left| {
+        let mut life = claim_without_reply();
+        life.sleep();
+        life.reads();
+        let ends = leader_time(BEGUN).plus(claim_ttl(Millis::new(LEASE)));
+        let found = RecordAt { at: ends.minus(Millis::new(left)).unwrap(), record: None };
+        life.handle(Event::Read { number: life.number, reply: Ok(found) });
+        life
+    };
+    read_with_ttl_left(60_000).rests();
+    read_with_ttl_left(60_001).ends();
 }
 
 #[test]

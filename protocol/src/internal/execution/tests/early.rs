@@ -42,7 +42,7 @@ fn early_response_is_reported_lost_if_the_key_was_resolved() {
 #[test]
 fn errors_and_releases_wait_for_the_commit() {
     for (status, disposition) in
-        [(402, stored(402)), (307, Disposition::Retryable), (200, Disposition::Unknown)]
+        [(400, stored(400)), (307, Disposition::Retryable), (200, Disposition::Unknown)]
     {
         let mut life = early(1);
         life.on_response(status, disposition);
@@ -65,6 +65,19 @@ fn response_waits_for_the_commit_if_the_lease_may_have_ended() {
     life.at(BEGUN + send_window(Millis::new(LEASE)).get()).on_response(201, stored(201));
     life.completes();
     life.rests();
+}
+
+#[test]
+fn response_waits_for_the_commit_once_max_execution_has_ended() {
+    let answered_after = |wait| {
+        let mut life = early(1);
+        life.execution.claim.terms.max_execution = Millis::new(1_000);
+        life.at(BEGUN + wait).on_response(201, stored(201));
+        life.completes();
+        life
+    };
+    answered_after(999).responses(ClientResponse::Own);
+    answered_after(1_000).rests();
 }
 
 #[test]

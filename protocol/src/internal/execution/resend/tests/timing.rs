@@ -96,6 +96,19 @@ fn unmarked_error_waits_for_a_marker_unless_the_journal_is_required() {
 }
 
 #[test]
+fn client_waits_for_a_marker_only_briefly_and_the_request_for_longer() {
+    let is_answered_at = |now| {
+        let mut script = Script::sent(inferred());
+        script.fail(Progress::Missed(Miss::UnmarkedError(500)));
+        script.wake_at(now);
+        assert!(script.is_paused());
+        !script.answers.is_empty()
+    };
+    assert!(!is_answered_at(MARKER_WAIT.minus(Millis::new(1))));
+    assert!(is_answered_at(MARKER_WAIT));
+}
+
+#[test]
 fn empty_budget_delays_every_resend_but_a_requests_first_and_a_detour() {
     let is_delayed = |journal, progress| {
         let mut script = Script::sent(journal);
