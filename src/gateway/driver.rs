@@ -266,7 +266,7 @@ impl Driver {
         self.exchange = Exchange::Step(Box::pin(exchange::send(
             &job.outgoing,
             attempt,
-            *connection,
+            connection,
             job.upstream.clone(),
             limit,
             job.store_policy.clone(),

@@ -140,7 +140,7 @@ pub(crate) async fn connect(upstream: Upstream, fresh: bool) -> ExchangeEvent {
     let connection =
         if fresh { upstream.fresh_connection().await } else { upstream.connection().await };
     match connection {
-        Ok(connection) => ExchangeEvent::Ready(Box::new(connection)),
+        Ok(connection) => ExchangeEvent::Ready(connection),
         Err(error) => {
             tracing::warn!(%error, "request not sent to the upstream");
             ExchangeEvent::Unsent { pooled: false }
@@ -153,7 +153,7 @@ pub(crate) async fn connect(upstream: Upstream, fresh: bool) -> ExchangeEvent {
 pub(crate) fn send(
     outgoing: &UpstreamRequest,
     attempt: Attempt,
-    connection: Connection,
+    connection: Box<Connection>,
     upstream: Upstream,
     limit: Duration,
     store_policy: StorePolicy,

@@ -43,7 +43,7 @@ enum Failure {
 /// the key had no effect. `watch` receives the outcome for shadow mode.
 pub(crate) async fn pass(
     upstream: &Upstream,
-    mut head: Parts,
+    head: &mut Parts,
     body: Body,
     caller: &Caller<'_>,
     style: Style,
@@ -51,7 +51,7 @@ pub(crate) async fn pass(
     mut watch: Option<OutcomeReporter>,
 ) -> Response {
     metrics::passed();
-    StreamTimeout::enable(&head);
+    StreamTimeout::enable(head);
     let body = match head.method {
         Method::GET | Method::HEAD => peek_empty_body(body).await,
         _ => body,
@@ -59,15 +59,15 @@ pub(crate) async fn pass(
     let is_sized = body.size_hint().exact().is_some();
     let mut outgoing = Request::new(body);
     *outgoing.headers_mut() = headers::request_headers(&head.headers, caller);
-    HeaderCase::take(&mut head).apply(&mut outgoing);
-    loops::mark(outgoing.headers_mut(), &head);
+    HeaderCase::take(head).apply(&mut outgoing);
+    loops::mark(outgoing.headers_mut(), head);
     if !is_sized {
         // Without this header, hyper omits a GET body of unknown length.
         outgoing.headers_mut().insert(TRANSFER_ENCODING, CHUNKED);
     }
-    *outgoing.uri_mut() = request::target(&head);
+    *outgoing.uri_mut() = request::target(head);
     *outgoing.method_mut() = head.method.clone();
-    let handshake = match Handshake::begin(&head, &mut outgoing, upstream) {
+    let handshake = match Handshake::begin(head, &mut outgoing, upstream) {
         Ok(handshake) => handshake,
         Err(problem) => return style.render(problem),
     };

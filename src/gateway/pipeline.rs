@@ -130,7 +130,7 @@ impl Gateway {
     /// future is moved often.
     async fn route(
         &self,
-        head: Parts,
+        mut head: Parts,
         mut body: Body,
         matched: &RouteMatch<'_>,
         client: &Client,
@@ -158,7 +158,8 @@ impl Gateway {
                 Decision::Pass(pass) => {
                     let route =
                         Context { matched, client, message: facts.message(), is_former: false };
-                    let mut response = Box::pin(self.unprotected(head, body, route, pass)).await;
+                    let mut response =
+                        Box::pin(self.unprotected(&mut head, body, route, pass)).await;
                     self.open_requests().end_unless_stream(open, &mut response);
                     return Handled::Respond(response);
                 }
@@ -184,7 +185,7 @@ impl Gateway {
     /// Passes a request through.
     async fn unprotected(
         &self,
-        head: Parts,
+        head: &mut Parts,
         body: Body,
         route: Context<'_>,
         pass: Pass,
@@ -194,17 +195,17 @@ impl Gateway {
         if message.cancelled_call().is_some_and(|id| running.contains(&head.headers, id)) {
             return StatusCode::ACCEPTED.into_response();
         }
-        if let Err(problem) = self.admit_unprotected(&head).await {
+        if let Err(problem) = self.admit_unprotected(head).await {
             return route.recipient().deliver(operation.render_problem(problem)).await;
         }
         let traffic = self.shared.traffic.of(&operation.name);
-        let exposed = pass.is_exposed(operation).then(|| self.advisor(matched, &head));
+        let exposed = pass.is_exposed(operation).then(|| self.advisor(matched, head));
         pass.count(&head.headers, operation, traffic, || match &exposed {
             Some(advisor) => Cow::Borrowed(advisor),
-            None => Cow::Owned(self.advisor(matched, &head)),
+            None => Cow::Owned(self.advisor(matched, head)),
         });
         let (body, watch) = match pass.reason {
-            Reason::Observed => shadow::observe(self, &head, body, matched),
+            Reason::Observed => shadow::observe(self, head, body, matched),
             _ => (body, None),
         };
         let (upstream, caller) = (self.upstream(matched), self.caller(client, None, operation));

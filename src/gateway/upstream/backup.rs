@@ -39,7 +39,7 @@ impl Upstream {
         &self,
         fresh: bool,
         deadlines: Deadlines,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let (mut first, mut second): (Vec<_>, Vec<_>) =
             self.replicas.iter().cloned().partition(|replica| !replica.is_backup);
         let is_down = |replicas: &[Arc<Replica>]| replicas.iter().all(|it| it.health.is_down());

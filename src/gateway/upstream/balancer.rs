@@ -186,12 +186,12 @@ impl Upstream {
     }
 
     /// Returns a ready idle connection, or opens a new one.
-    pub(crate) async fn connection(&self) -> Result<Connection, ConnectError> {
+    pub(crate) async fn connection(&self) -> Result<Box<Connection>, ConnectError> {
         self.check_out(false).await
     }
 
     /// A new connection.
-    pub(crate) async fn fresh_connection(&self) -> Result<Connection, ConnectError> {
+    pub(crate) async fn fresh_connection(&self) -> Result<Box<Connection>, ConnectError> {
         self.check_out(true).await
     }
 
@@ -224,7 +224,7 @@ impl Upstream {
         ranked
     }
 
-    async fn check_out(&self, fresh: bool) -> Result<Connection, ConnectError> {
+    async fn check_out(&self, fresh: bool) -> Result<Box<Connection>, ConnectError> {
         let deadline = Instant::now() + self.pool.timeouts.connect;
         let permit = self.pool.checkout_permit(deadline).await?;
         if self.can_fail_over() {
@@ -247,7 +247,7 @@ impl Upstream {
         ranked: &[Arc<Replica>],
         fresh: bool,
         deadlines: Deadlines,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let started = Instant::now();
         let attempt = |index: usize| self.connect(&ranked[index], fresh, deadlines);
         // Another replica gets its chance before a silent one is taken to be busy.
@@ -277,7 +277,7 @@ impl Upstream {
         replica: &Arc<Replica>,
         fresh: bool,
         Deadlines { send_by, connect_by: deadline }: Deadlines,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let request = replica.health.begin();
         let fresh = fresh || (request.reconnect && self.can_fail_over());
         let idle = if fresh { None } else { self.pool.reuse(replica, self.kind).await };

@@ -26,7 +26,8 @@ use super::{ConnectError, Upstream};
 use crate::net::connection_auth::signs_in_connection;
 use crate::net::listener::Tunnel;
 
-/// A connection checked out for one request.
+/// A connection checked out for one request. It stays in its box, because each request would
+/// otherwise copy it about twenty times.
 pub(crate) struct Connection {
     pub(super) sender: Sender,
     pub(super) replica: Arc<Replica>,
@@ -83,7 +84,7 @@ impl Connection {
     /// written before `limit` on the boot clock. The connection returns to the pool once the
     /// response body is fully read. A 101 response has a [`Tunnel`] extension instead.
     pub(crate) async fn send(
-        mut self,
+        mut self: Box<Self>,
         upstream: &Upstream,
         mut request: Request<Body>,
         mut limit: Option<Duration>,
@@ -91,13 +92,14 @@ impl Connection {
         let in_flight = self.request.take().expect("the connection is checked out");
         if let (Some(_), Some(limit)) = (&self.probe, &mut limit) {
             self = match Box::pin(upstream.wait_for_worker(self, limit)).await {
-                Ok(connection) => Self { pooled: true, ..connection },
+                Ok(connection) => connection,
                 Err(error) => {
                     let request = Some(Box::new(request));
                     let source = axum::Error::new(error);
                     return Err(SendError::Unsent { request, pooled: true, source });
                 }
             };
+            self.pooled = true;
         }
         let target = request.uri().clone();
         let host = request.headers().get(HOST).cloned();
@@ -207,7 +209,7 @@ impl Connection {
         is_wrong
     }
 
-    pub(super) fn return_to_pool(mut self, upstream: &Upstream) {
+    pub(super) fn return_to_pool(mut self: Box<Self>, upstream: &Upstream) {
         self.sender.end_request();
         if self.keep_alive.is_zero() {
             return;

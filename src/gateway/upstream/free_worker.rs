@@ -117,7 +117,7 @@ impl Upstream {
         replica: &Arc<Replica>,
         send_by: Instant,
         deadline: Instant,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let _turn = timeout_at(send_by, replica.probes.take_turn()).await;
         // Requests that each waited for a second socket could block each other.
         if !self.pool.has_spare_sockets() {
@@ -144,9 +144,9 @@ impl Upstream {
     /// moves `limit`, the deadline for the first byte, for as long as this process keeps running.
     pub(super) async fn wait_for_worker(
         &self,
-        connection: Connection,
+        connection: Box<Connection>,
         limit: &mut Duration,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let mut waiting = pin!(self.follow_probes(connection));
         loop {
             let now = (self.pool.clock)();
@@ -160,7 +160,10 @@ impl Upstream {
         }
     }
 
-    async fn follow_probes(&self, mut connection: Connection) -> Result<Connection, ConnectError> {
+    async fn follow_probes(
+        &self,
+        mut connection: Box<Connection>,
+    ) -> Result<Box<Connection>, ConnectError> {
         let replica = Arc::clone(&connection.replica);
         let checkout = connection.checkout.take();
         let gives_up_at = replica.backlog.silence_deadline();

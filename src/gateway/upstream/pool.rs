@@ -66,7 +66,7 @@ struct IdleList {
 }
 
 struct Idle {
-    connection: Connection,
+    connection: Box<Connection>,
     since: Instant,
     expires: Instant,
 }
@@ -126,7 +126,7 @@ impl Pool {
         replica: &Arc<Replica>,
         kind: RequestKind,
         deadline: Instant,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let version = replica.versions.choose(kind);
         let result = self.open_with(replica, version, deadline).await;
         if !matches!(result, Err(ConnectError::WrongVersion(_))) {
@@ -147,7 +147,7 @@ impl Pool {
         kind: RequestKind,
         send_by: Instant,
         deadline: Instant,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let mut connection = self.open(replica, kind, deadline).await?;
         // Connections that each waited for a second permit could block each other.
         if let Some(address) = connection.peer_if(Server::Uvicorn)
@@ -170,7 +170,7 @@ impl Pool {
         replica: &Arc<Replica>,
         version: Version,
         deadline: Instant,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let (socket, permit) = replica.connect(self, version, deadline).await?;
         let unverified_peer = match &socket {
             Socket::Clear(stream) if version == Version::HTTP_11 => stream.peer_addr().ok(),
@@ -187,7 +187,7 @@ impl Pool {
             Some(found) if found != version => ConnectError::WrongVersion(version),
             _ => ConnectError::Handshake(error),
         })?;
-        Ok(Connection {
+        Ok(Box::new(Connection {
             sender,
             replica: Arc::clone(replica),
             watch,
@@ -202,7 +202,7 @@ impl Pool {
             socket,
             checkout: None,
             request: None,
-        })
+        }))
     }
 
     /// Returns a ready idle connection to `replica`, if there is one.
@@ -210,7 +210,7 @@ impl Pool {
         &self,
         replica: &Arc<Replica>,
         kind: RequestKind,
-    ) -> Option<Connection> {
+    ) -> Option<Box<Connection>> {
         if !replica.early_closes.allow_reuse() {
             return None;
         }
@@ -251,7 +251,7 @@ impl Pool {
     ///
     /// Any thread may take any connection. Otherwise, one would open a connection that a server
     /// with few workers cannot accept until it has closed another thread's idle one.
-    fn take_idle(&self, replica: &Arc<Replica>, version: Version) -> Option<Connection> {
+    fn take_idle(&self, replica: &Arc<Replica>, version: Version) -> Option<Box<Connection>> {
         let runtime = Handle::current().id();
         let (mut idle, now) = (self.idle(), Instant::now());
         let fits = |Idle { connection, expires, .. }: &Idle| {
@@ -269,7 +269,7 @@ impl Pool {
         idle.entries.remove(index).map(|idle| idle.connection)
     }
 
-    pub(super) fn check_in(self: &Arc<Self>, mut connection: Connection) {
+    pub(super) fn check_in(self: &Arc<Self>, mut connection: Box<Connection>) {
         // Released only after the connection is in the pool, where the next request finds it.
         let _checkout = connection.checkout.take();
         connection.pooled = true;

@@ -21,7 +21,7 @@ pub(crate) struct Reply {
     /// Data that was read ahead.
     peeked: Bytes,
     trailers: Trailers,
-    connection: Option<(Connection, Upstream)>,
+    connection: Option<(Box<Connection>, Upstream)>,
     /// Whether the connection returns to the pool only on drop, so that it can still be probed.
     is_held: bool,
     has_ended: bool,
@@ -39,7 +39,7 @@ enum Trailers {
 impl Reply {
     pub(super) fn new(
         body: axum::body::Body,
-        connection: (Connection, Upstream),
+        connection: (Box<Connection>, Upstream),
         is_held: bool,
     ) -> Self {
         let (trailers, connection) = (Trailers::Dropped, Some(connection));
@@ -98,8 +98,8 @@ impl Reply {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         if !self.is_held
-            && let Some((Connection { sender: Sender::Http2(sender), .. }, _)) =
-                &mut self.connection
+            && let Some((connection, _)) = &mut self.connection
+            && let Sender::Http2(sender) = &mut connection.sender
             && sender.is_silent(polled.is_pending(), cx)
         {
             return Poll::Ready(Some(Err(axum::Error::new("the upstream does not answer pings"))));

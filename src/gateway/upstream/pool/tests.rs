@@ -62,7 +62,8 @@ async fn connection_of_the_same_runtime_is_preferred_only_while_it_is_fresh() {
     for (pause, expected) in [(Duration::ZERO, [own, foreign]), (LOCAL_IDLE_MAX, [foreign, own])] {
         for (connection, runtime) in pair.into_iter().zip([own, foreign]) {
             tokio::time::advance(pause).await;
-            upstream.pool.check_in(Connection { runtime, keep_alive: TIMEOUT, ..connection });
+            let connection = Connection { runtime, keep_alive: TIMEOUT, ..*connection };
+            upstream.pool.check_in(Box::new(connection));
         }
         pair = [(); 2].map(|()| upstream.pool.take_idle(&replica, Version::HTTP_11).unwrap());
         assert_eq!(pair.each_ref().map(|connection| connection.runtime), expected);
