@@ -8,8 +8,8 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use http::header::{
-    ACCEPT_ENCODING, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, FORWARDED,
-    HOST, TRANSFER_ENCODING, VIA,
+    ACCEPT_ENCODING, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, Entry,
+    FORWARDED, HOST, TRANSFER_ENCODING, VIA,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, request, response};
 use protocol::Fence;
@@ -351,20 +351,14 @@ fn add_forwarding_headers(headers: &mut HeaderMap, caller: &Caller<'_>) {
 
 /// Appends to a list header and joins it into one line, since some servers read only the first.
 pub(super) fn append(headers: &mut HeaderMap, name: HeaderName, element: Bytes) {
-    let mut earlier = Vec::new();
-    for line in headers.get_all(&name) {
-        earlier.extend_from_slice(line.as_bytes());
-        earlier.extend_from_slice(b", ");
-    }
-
-    let list = if earlier.is_empty() {
-        element
-    } else {
-        earlier.extend_from_slice(&element);
-        earlier.into()
-    };
-    if let Ok(value) = HeaderValue::from_maybe_shared(list) {
-        headers.insert(name, value);
+    let Ok(element) = HeaderValue::from_maybe_shared(element) else { return };
+    match headers.entry(name) {
+        Entry::Vacant(entry) => _ = entry.insert(element),
+        Entry::Occupied(mut entry) => {
+            let lines = Vec::from_iter(entry.iter().chain([&element]).map(HeaderValue::as_bytes));
+            let list = HeaderValue::from_bytes(&lines.join(&b", "[..]));
+            entry.insert(list.expect("each of its lines is a valid value"));
+        }
     }
 }
 

@@ -6,11 +6,13 @@ use http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE,
     LOCATION, UPGRADE_INSECURE_REQUESTS,
 };
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::{Code, Executed, PAGES, read_problem_header};
 
 const TEMPLATE: &str = include_str!("browser.html");
+
+static FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
 
 /// The format in which a client gets problems.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +29,7 @@ impl Audience {
     /// Browsers omit `Sec-Fetch-Mode` without TLS. `Accept: text/html` alone is not enough then,
     /// because it is also the default of Java's HTTP client.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
-        let is_navigation = match headers.get("sec-fetch-mode") {
+        let is_navigation = match headers.get(&FETCH_MODE) {
             Some(mode) => mode == "navigate",
             None => {
                 let accept =

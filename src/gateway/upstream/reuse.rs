@@ -14,6 +14,8 @@ use super::pool::Pool;
 use super::replica::Replica;
 use crate::gateway::headers::elements;
 
+static KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
+
 /// How long a process that has closed its connections may take to close its listener too.
 const EXIT_TIME: Duration = Duration::from_millis(100);
 
@@ -62,7 +64,7 @@ pub(super) fn keep_alive<B>(response: &Response<B>) -> Duration {
     {
         return Duration::ZERO;
     }
-    let seconds = elements(headers, &HeaderName::from_static("keep-alive"))
+    let seconds = elements(headers, &KEEP_ALIVE)
         .find_map(|it| str::from_utf8(it.strip_prefix(b"timeout=")?).ok()?.parse().ok());
     seconds.map_or(Duration::MAX, |seconds| Duration::from_secs(seconds) / 2)
 }

@@ -14,6 +14,8 @@ const LINE_KEPT: usize = 320;
 /// The key header, whose malformed values have their own problem code.
 const KEY: &[u8] = b"idempotency-key:";
 
+const LENGTH: &[u8] = b"content-length:";
+
 /// The header needed to add CORS headers to parse errors.
 const ORIGIN: &[u8] = b"origin:";
 
@@ -265,13 +267,12 @@ impl State {
 impl Head {
     /// Records the header if it determines the body length.
     fn field(&mut self, line: &[u8]) {
-        let Some(colon) = line.iter().position(|&byte| byte == b':') else { return };
-        let (name, value) = (&line[..colon], line[colon + 1..].trim_ascii());
-        if name.eq_ignore_ascii_case(b"transfer-encoding") {
+        if begins_with(line, b"transfer-encoding:") {
             self.lengths += 1;
             self.chunked = true;
-        } else if name.eq_ignore_ascii_case(b"content-length") {
+        } else if begins_with(line, LENGTH) {
             self.lengths += 1;
+            let value = line[LENGTH.len()..].trim_ascii();
             // Truncation may have removed digits.
             let number = str::from_utf8(value).ok().filter(|_| line.len() < LINE_KEPT);
             match number.and_then(|number| number.parse().ok()) {
