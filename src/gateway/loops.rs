@@ -41,6 +41,7 @@ pub(super) fn check(request: &Parts) -> Result<(), Problem> {
 }
 
 fn mark_of(request: &Parts) -> String {
+    // Clients choose the input and the API sees the output, so a cheaper hash would not do.
     static PROCESS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     let headers = [HOST, KEY, CONTENT_LENGTH].map(|name| request.headers.get(name));
     let id = PROCESS.hash_one((&request.method, request.uri.path(), request.uri.query(), headers));

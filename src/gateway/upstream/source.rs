@@ -1,9 +1,11 @@
 //! The caller and the route of a request, by which its failure is counted.
 
-use std::hash::{BuildHasher, Hash, Hasher, RandomState};
+use std::hash::{BuildHasher, Hash, Hasher};
 use std::sync::LazyLock;
 
-static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+use foldhash::quality::RandomState;
+
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::default);
 
 /// How the failures of a request count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
