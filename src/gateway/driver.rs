@@ -363,6 +363,11 @@ impl Driver {
             (reply, _) if let Some(promise) = self.promise(&reply) => {
                 return self.confirm_promise(client, promise, reply);
             }
+            (ClientResponse::OtherOperation, _)
+                if let Some(problem) = self.job.input.unproven_mismatch() =>
+            {
+                self.job.terms.render_problem(problem)
+            }
             (ClientResponse::ShardUnavailable, _) if self.is_retry => {
                 self.job.terms.render_problem(Problem::retry_unavailable())
             }

@@ -223,6 +223,7 @@ impl<'a> ClaimBuilder<'a> {
         let is_name_shared = record.pieces.is_some() && !record.is_bound;
         let input = input
             .bound_to(record.binding())
+            .meeting_foreign(record.is_foreign)
             .sharing_with_bound(shares_with_unverified(policy, route, tenant, credential))
             .with_protocol(self.route.settings.protocol)
             .requiring_match(is_name_shared || requires_match(policy, route, tenant, credential));

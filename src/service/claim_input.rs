@@ -42,6 +42,8 @@ pub(crate) struct ClaimInput {
     caller: Option<Binding>,
     /// Whether the key's record may be bound to a credential although this claim is not.
     may_meet_bound: bool,
+    /// Whether the key's record is another caller's, and may hide this caller's own.
+    meets_foreign: bool,
     /// Whether a record that was imported without its request must not be replayed.
     requires_match: bool,
     /// The protocol in which a replay will be delivered.
@@ -103,6 +105,7 @@ impl ClaimInput {
             key,
             caller: None,
             may_meet_bound: false,
+            meets_foreign: false,
             requires_match: false,
             protocol: Protocol::Http,
             routed: None,
@@ -121,6 +124,11 @@ impl ClaimInput {
     /// Notes whether callers whose fingerprints are bound share this claim's key space.
     pub(crate) fn sharing_with_bound(self, may_meet_bound: bool) -> Self {
         Self { may_meet_bound, ..self }
+    }
+
+    /// Notes whether the key's record is another caller's, and may hide this caller's own.
+    pub(crate) fn meeting_foreign(self, meets_foreign: bool) -> Self {
+        Self { meets_foreign, ..self }
     }
 
     /// Notes whether only a matching fingerprint entitles the caller to a stored response.
@@ -163,6 +171,12 @@ impl ClaimInput {
     fn route(&self) -> Option<String> {
         let (settings, path) = self.routed()?;
         Some(Site::new(settings, None, &self.request()?.method, path).route())
+    }
+
+    /// The error that replaces `operation-mismatch`, if the record does not prove that this request
+    /// was never executed.
+    pub(crate) fn unproven_mismatch(&self) -> Option<Problem> {
+        self.meets_foreign.then(|| other_credential(self))
     }
 
     /// The `key-reused` error. Requests from different credentials cannot be compared, so this one

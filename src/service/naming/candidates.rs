@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::failpoint::is_armed;
-use protocol::Fence;
+use protocol::{Fence, RecordName};
 
 use super::call::Call;
 use super::caller::{Caller, FormerIdentity};
@@ -37,8 +37,9 @@ pub(super) struct Candidate {
     /// Whether the API key may have got its owner only after that naming had ended. The record may
     /// then be that of the owner's previous key.
     pub(super) predates_owner: bool,
-    /// Whether it takes the API key for a passthrough credential, as before the key was listed,
-    /// while the key's later owner has the same name for the request.
+    /// Whether it takes the API key for a passthrough credential, as before the key was listed.
+    pub(super) is_unlisted: bool,
+    /// Whether it does so while the key's later owner has the same name for the request.
     pub(super) shares_name_with_owner: bool,
     /// Whether it was named through a revoked API key.
     pub(super) is_revoked: bool,
@@ -59,6 +60,7 @@ impl Candidate {
             is_of_catch_all: false,
             ends,
             predates_owner: false,
+            is_unlisted: false,
             shares_name_with_owner: false,
             is_revoked: false,
         }
@@ -129,42 +131,48 @@ pub(super) async fn candidates(
                     .as_ref()
                     .is_some_and(|now| now.settings.name != route.settings.name);
             for key in keys {
-                candidates.extend(callers.iter().map(|(identity, home, ends)| Candidate {
-                    record: key.record(route, &identity.caller, active.sets.of_home(*home)),
-                    policy: Arc::clone(policy),
-                    service: route.service.map(str::to_owned),
-                    targets: Vec::from_iter(target.map(str::to_owned)),
-                    is_other_path: reading.is_other_path,
-                    linked_since: reading.linked_since,
-                    is_of_catch_all,
-                    ends: *ends,
-                    predates_owner:
-                        identities.iter().any(|it| (ends[0]..identity.end).contains(&it.end)),
-                    shares_name_with_owner: shares_name_with_owner(
-                        identity,
-                        &identities,
-                        key,
-                        route,
-                    ),
-                    is_revoked: identity.is_revoked,
-                }));
+                for (identity, home, ends) in &callers {
+                    let record = key.record(route, &identity.caller, active.sets.of_home(*home));
+                    let owners = owner_names(identity, &identities, key, route);
+                    candidates.push(Candidate {
+                        policy: Arc::clone(policy),
+                        service: route.service.map(str::to_owned),
+                        targets: Vec::from_iter(target.map(str::to_owned)),
+                        is_other_path: reading.is_other_path,
+                        linked_since: reading.linked_since,
+                        is_of_catch_all,
+                        ends: *ends,
+                        predates_owner: identities
+                            .iter()
+                            .any(|it| (ends[0]..identity.end).contains(&it.end)),
+                        is_unlisted: !owners.is_empty(),
+                        shares_name_with_owner: owners
+                            .iter()
+                            .any(|it| *it == key.record(route, &identity.caller, None).name),
+                        is_revoked: identity.is_revoked,
+                        record,
+                    });
+                }
             }
         }
     }
     Ok(merged(candidates))
 }
 
-fn shares_name_with_owner(
+/// The request's names under the later owners of its API key, if `identity` takes that key for an
+/// unverified credential.
+fn owner_names(
     identity: &FormerIdentity,
     identities: &[FormerIdentity],
     key: &RequestKey,
     route: &RouteMatch<'_>,
-) -> bool {
-    let mut later = identities.iter().filter(|it| it.end > identity.end && !it.is_revoked);
-    later.any(|owner| {
+) -> Vec<RecordName> {
+    let later = identities.iter().filter(|it| it.end > identity.end && !it.is_revoked);
+    let names = later.filter_map(|owner| {
         let [own, of_owner] = [identity, owner].map(|it| key.record(route, &it.caller, None));
-        own.is_bound && !of_owner.is_bound && own.name == of_owner.name
-    })
+        (own.is_bound && !of_owner.is_bound).then_some(of_owner.name)
+    });
+    names.collect()
 }
 
 /// Saves the lookups of other paths that lead to the same record.

@@ -42,6 +42,9 @@ pub(crate) struct NamedRecord {
     pub(crate) identity: Identity,
     /// Whether the fingerprint covers the credential, because unverified callers share the name.
     pub(crate) is_bound: bool,
+    /// Whether it is another caller's, which a new API key has found as a passthrough credential.
+    /// It may hide a record of the API key's owner.
+    pub(crate) is_foreign: bool,
     /// The digest of the cookie pieces that the fingerprint covers, whether or not it `is_bound`.
     pub(crate) pieces: Option<[u8; 32]>,
     /// `None` for a call, whose caller does the work itself.
@@ -260,6 +263,7 @@ impl NamedRecord {
             name,
             operation: route.unnamed_operation(),
             is_bound: route.binding(&caller.identity.credential).is_some(),
+            is_foreign: false,
             pieces: caller.pieces,
             identity: caller.identity.clone(),
             upstream_key: None,

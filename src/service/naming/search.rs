@@ -127,11 +127,17 @@ impl Search<'_> {
 
     /// Whether a new API key has found a record that it did not start as a passthrough credential.
     /// The record may be that of its owner's previous key, which only the owner's request matches.
-    async fn yields_to_owner(&self, (found, set, _): &Hit<'_>) -> Result<bool, Problem> {
-        if !found.shares_name_with_owner {
+    async fn yields_to_owner(&self, hit: &Hit<'_>) -> Result<bool, Problem> {
+        Ok(hit.0.shares_name_with_owner && self.is_foreign(hit.0, hit.1.as_deref()).await?)
+    }
+
+    /// Whether `found` takes the API key for a passthrough credential, and another credential has
+    /// started its record.
+    async fn is_foreign(&self, found: &Candidate, set: Option<&str>) -> Result<bool, Problem> {
+        if !found.is_unlisted {
             return Ok(false);
         }
-        let name = self.name_in(&found.record, set.as_deref());
+        let name = self.name_in(&found.record, set);
         let stored = self.store.under_policy(&found.policy).read(&name, self.deadline).await?;
         let stored = stored.record.as_ref().and_then(Record::occupant);
         Ok(stored.is_some_and(|it| !found.record.is_bound_like(&it.print)))
@@ -305,7 +311,9 @@ impl Search<'_> {
         let floor = floor.unwrap_or(Fence::new(0, 0));
         let qualifier = Qualifier::FormerName { boundary: found.boundary(), takeover, floor };
         let store = qualified(&self.store.under_policy(&found.policy), qualifier)?;
-        Ok(Located { record: found.record.in_set(set.as_deref()), store, subject, is_former: true })
+        let is_foreign = self.is_foreign(found, set.as_deref()).await?;
+        let record = NamedRecord { is_foreign, ..found.record.in_set(set.as_deref()) };
+        Ok(Located { record, store, subject, is_former: true })
     }
 
     /// Whether another attempt would reach the downstream that holds the key, and could be

@@ -7,7 +7,7 @@ use super::{apply, call, listed, start, with};
 use crate::access::encryption::KEY_ID;
 use crate::support::cluster::Cluster;
 use crate::support::http::{HttpResponse, send};
-use crate::support::policy::{api_key, digest, policy};
+use crate::support::policy::{admin, api_key, digest, policy};
 use crate::support::run;
 use crate::support::upstream::Upstream;
 
@@ -95,6 +95,67 @@ fn rotated_api_key_replays_only_its_own_records_in_a_tenant_with_passthrough() {
                 assert!(!post(&cluster, &old, &[]).await.is_replay());
                 assert_eq!(upstream.ledger().len(), 1);
             }
+        }
+    });
+}
+
+#[test]
+fn rotated_api_key_is_refused_only_for_a_key_that_the_passthrough_tenant_has_used() {
+    run(async {
+        let passthrough = "[auth.passthrough]\ntenant = 'a'\ncredentials = 'rotating'\n";
+        let before = policy(&["a", "b"], &(admin("ops", "operator") + passthrough));
+        let old = format!("\"{}\"", digest(&api_key("b")));
+        let rotated = before.replace(&old, &format!("[{old}, '{}']", digest("new")));
+
+        for senders in [&["b"][..], &["a"], &["a", "b"]] {
+            let upstream = Upstream::start().await;
+            let cluster = start(1, &before, &upstream).await;
+            for tenant in senders {
+                assert_eq!(post(&cluster, &api_key(tenant), &[]).await.status, 201);
+            }
+            apply(&cluster, &rotated).await;
+
+            let response = post(&cluster, "new", &[]).await;
+            if senders.contains(&"a") {
+                assert_eq!(response.json()["cause"], "other-credential", "{senders:?}");
+            } else {
+                assert!(response.is_replay(), "{response:?}");
+            }
+            assert_eq!(upstream.ledger().len(), senders.len());
+        }
+    });
+}
+
+#[test]
+fn record_of_the_passthrough_tenant_does_not_prove_that_a_new_api_key_has_run_nothing() {
+    run(async {
+        let more = "[auth.passthrough]\ntenant = 'a'\ncredentials = 'rotating'\n\
+                    [defaults]\nscope = 'account'\n";
+        let before = policy(&["a", "b"], &(admin("ops", "operator") + more));
+        let old = format!("\"{}\"", digest(&api_key("b")));
+        let rotated = before.replace(&old, &format!("[{old}, '{}']", digest("new")));
+
+        for (refunder, code, executed) in [
+            (&*api_key("a"), "key-reused", "unknown"),
+            ("stranger", "key-reused", "unknown"),
+            (&*api_key("b"), "operation-mismatch", "no"),
+            ("new", "operation-mismatch", "no"),
+        ] {
+            let upstream = Upstream::start().await;
+            let cluster = start(1, &before, &upstream).await;
+            let authorization = format!("Bearer {refunder}");
+            let headers = [("authorization", &*authorization), ("idempotency-key", "k")];
+            let refund = send(cluster.gateway(0), Method::POST, "/refunds", &headers, "{}").await;
+            assert_eq!(refund.unwrap().status, 201);
+            let has_run = executed == "unknown";
+            if has_run {
+                assert_eq!(post(&cluster, &api_key("b"), &[]).await.status, 201);
+            }
+            apply(&cluster, &rotated).await;
+
+            let refusal = post(&cluster, "new", &[]).await.json();
+            assert!(refusal["code"] == code && refusal["executed"] == executed, "{refusal}");
+            assert_eq!(upstream.ledger().len(), 1 + usize::from(has_run));
         }
     });
 }
