@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::*;
+use crate::configuration::namings::apply;
 use crate::support::policy::digest;
 
 async fn release(cluster: &Cluster, key: &str, flags: &str) {
@@ -68,7 +69,7 @@ fn request_is_not_resumed_once_its_operation_fails_closed() {
         script(&upstream, &[(502, ""), (403, "")]);
         assert_eq!(Order::new("k").post(cluster.gateway(0)).await.code(), "outcome-unknown");
         let closed = rules("").replace("'resume'", "'fail_closed'");
-        assert_eq!(cluster.apply(0, &closed, false).await.status, 200);
+        apply(&cluster, &closed).await;
         assert_eq!(Order::new("k").post(cluster.gateway(0)).await.code(), "outcome-indeterminate");
     });
 }

@@ -4,8 +4,9 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::future::join_all;
 
-use super::stored::{STORED, SUCCEEDS, abandon, apply, completed, failing, found};
+use super::stored::{STORED, SUCCEEDS, abandon, completed, failing, found};
 use super::*;
+use crate::configuration::namings::apply;
 use crate::records::record_details::records;
 
 /// Makes the step `ship` fail after `charge`. Clients leave at once, because of `Retry-After`.

@@ -6,8 +6,9 @@ use super::repairs::{change, charged, records, with_report};
 use super::required::{
     ALWAYS, PREFIXED, REQUIRED, SUCCEEDS, entry, library, library_with, post, unmarked,
 };
-use super::stored::{STORED, apply, completed, failing, found};
+use super::stored::{STORED, completed, failing, found};
 use super::*;
+use crate::configuration::namings::apply;
 
 /// The `entry` of each attempt with this key.
 pub(super) fn entries(upstream: &Upstream, key: &str) -> Vec<String> {

@@ -8,8 +8,9 @@ use serde_json::json;
 
 use super::claims::{ANONYMOUS, call, claim_http, complete_http, marker, response};
 use super::repairs::records;
-use super::stored::{STORED, apply, completed, failing, found};
+use super::stored::{STORED, completed, failing, found};
 use super::*;
+use crate::configuration::namings::apply;
 use crate::support::fresh_key;
 use crate::support::http::HttpResponse;
 

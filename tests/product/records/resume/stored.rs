@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::*;
 use crate::access::encryption::{ENCRYPTION, KEY_ID, has_ciphertext, on_disk, write_keys};
+use crate::configuration::namings::apply;
 use crate::replication::standalone_gateways::Gateway;
 use crate::support::console::Admin;
 use crate::support::http::HttpResponse;
@@ -38,11 +39,6 @@ pub(super) async fn abandon(cluster: &Cluster, order: Order) -> HttpResponse {
     let response = order.deliver(cluster.gateway(0)).await;
     assert_eq!(response.code(), "outcome-pending", "{response:?}");
     response
-}
-
-pub(super) async fn apply(cluster: &Cluster, policy: &str) {
-    let response = cluster.apply(0, policy, false).await;
-    assert_eq!(response.status, 200, "{}", response.text());
 }
 
 /// The admin API's view of a record, under whichever name it has.
