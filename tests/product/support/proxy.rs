@@ -90,10 +90,16 @@ impl Kind {
     }
 }
 
+impl Proxy {
+    pub(crate) fn log(&self) -> String {
+        fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+    }
+}
+
 impl Drop for Proxy {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let log = fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
+            let log = self.log();
             let lines: Vec<_> = log.lines().collect();
             eprintln!("-- {:?}\n{}", self.kind, lines[lines.len().saturating_sub(10)..].join("\n"));
         }

@@ -144,7 +144,8 @@ fn neither_abandoned_uploads_nor_killed_gateways_fail_a_new_request() {
         });
         join_all(uploads).await;
 
-        for gateway in &mut gateways[..2] {
+        let haproxy = proxies.iter().find(|proxy| proxy.kind == Kind::Haproxy).unwrap();
+        for (gateway, name) in gateways.iter_mut().zip(["here-1", "here-2"]) {
             gateway.kill().await;
             // No read comes first, from which a load balancer could learn of the kill.
             let writes = proxies.iter().map(async |proxy| {
@@ -153,6 +154,10 @@ fn neither_abandoned_uploads_nor_killed_gateways_fail_a_new_request() {
                 assert_all_served(proxy).await;
             });
             join_all(writes).await;
+
+            // While two dead gateways count as up, HAProxy spends all its retries on them.
+            let down = format!("oncegate/{name} is DOWN");
+            until(&down, async || haproxy.log().contains(&down)).await;
         }
     });
 }
