@@ -2,7 +2,7 @@
 # Benchmarks oncegate beside other stores and nginx, and writes a report. See bench/README.md.
 #
 # usage: bench/run.sh CASE [OPTION...]           (bench/rig/README.md lists the cases; each has its own --help)
-#        bench/run.sh [OPTION...] [SUITE...]     (default: peers responses disk shards nodes cores proxy overload counters)
+#        bench/run.sh [OPTION...] [SUITE...]     (default: peers responses disk shards nodes cores proxy floor overload counters)
 #   --runs N          interleaved runs [3]
 #   --seconds S       measured time per case [3]
 #   --warm-up S       unmeasured time before each case [0.5]
@@ -38,7 +38,7 @@ integer='[1-9][0-9]*'
 one_case="(claim|cycle|replay|cold|contend|batch|passthrough|protected|overload):$integer"
 while (($#)); do
     case $1 in
-    peers | responses | disk | shards | nodes | cores | proxy | overload | counters) suites+=("$1") && shift && continue ;;
+    peers | responses | disk | shards | nodes | cores | proxy | floor | overload | counters) suites+=("$1") && shift && continue ;;
     -h | --help) exec sed -n '2,/^set/s/^# \?//p' "$0" ;;
     --runs | --batch-size | --replay-keys | --port) pattern=$integer ;;
     --seconds | --warm-up) pattern='[0-9]*\.?[0-9]+' ;;
@@ -57,7 +57,7 @@ done
 ((port <= 65514)) || fail "--port must be at most 65514"
 if ((${#suites[@]} == 0)); then
     suites=(peers)
-    [[ -n $servers$cases ]] || suites+=(responses disk shards nodes cores proxy overload counters)
+    [[ -n $servers$cases ]] || suites+=(responses disk shards nodes cores proxy floor overload counters)
 fi
 
 # shellcheck source=bench/servers/process.sh
@@ -75,6 +75,7 @@ suite_servers() { # SUITE
     nodes) echo oncegate+nodes={1,3,5,9} ;;
     cores) echo oncegate{,+nodes=1}+cores={1,2} ;;
     proxy) echo oncegate+gateway ${baseline:+baseline+gateway} nginx hyper-proxy hyper upstream ;;
+    floor) echo {nginx,hyper-proxy}+cores=1 oncegate+gateway+nodes=1+cores=1 ${baseline:+baseline+gateway+nodes=1+cores=1} ;;
     overload) echo oncegate+gateway+cores=1 ${baseline:+baseline+gateway+cores=1} ;;
     counters) echo oncegate ${baseline:+baseline} oncegate+gateway ${baseline:+baseline+gateway} ;;
     esac
@@ -84,9 +85,10 @@ default_cases() { # SUITE SERVER
     local single=claim:1,claim:16,claim:64,claim:256,cycle:64,replay:64,contend:64
     case $1/$2 in
     overload/*) echo overload:256 ;;
+    floor/*) echo passthrough:64 ;;
     *+gateway*) echo passthrough:64,protected:64 ;;
     counters/*) echo cycle:64,claim:64 ;;
-    */nginx | */hyper* | */upstream) echo passthrough:64 ;;
+    */nginx* | */hyper* | */upstream) echo passthrough:64 ;;
     peers/oncegate* | peers/baseline* | peers/redis) echo "$single,batch:8,batch:256" ;;
     peers/postgres-*) echo "${single%,replay*}" ;;
     peers/*) echo "$single" ;;
@@ -139,10 +141,12 @@ measure() { # SUITE SERVER: prints a result for each case
         on_rig --servers "$2" --binary "$(binary_of "$2")" ${profiles:+"--profiles=$profiles"} -- "${load[@]}"
     else
         [[ -z $profiles ]] || fail "the counters suite cannot measure $2"
+        local name=${2%+cores=1}
         begin_server
-        "start_${2//-/_}"
+        [[ $name == "$2" ]] || reserve_core
+        "start_${name//-/_}"
         local IFS=,
-        "${load[@]}" --driver "$driver" --endpoints "${endpoints[*]}" --pids "${node_pids[*]}" \
+        "${on_other_cores[@]}" "${load[@]}" --driver "$driver" --endpoints "${endpoints[*]}" --pids "${node_pids[*]}" \
             ${records:+"--records=$records"}
         stop_server
     fi

@@ -32,6 +32,7 @@ MEASUREMENTS = {
         f"responses --servers {STORES} --cases cycle:64,cycle:1 --seconds 5", is_suite=True
     ),
     "proxy": Measurement("proxy --servers oncegate+gateway,nginx --seconds 4", is_suite=True),
+    "floor": Measurement("floor --runs 5 --seconds 4", is_suite=True),
     "shapes": Measurement(f"--servers {SHAPES} --cases claim:64", is_suite=True),
     "overload": Measurement("overload --seconds 10 --warm-up 2", is_suite=True),
     "counters": Measurement(
@@ -74,7 +75,7 @@ MEASUREMENTS = {
 }
 
 # These suites run the tuned build beside the release build, as their baseline.
-WITH_TUNED = ("stores", "proxy")
+WITH_TUNED = ("stores", "proxy", "floor")
 
 # These cases take too long to run twice, so the tuned build replaces the release build.
 ON_TUNED = ("week",)

@@ -98,6 +98,28 @@ def proxy() -> list[Row]:
     ]
 
 
+def floor() -> list[Row]:
+    titles = {"nginx": "nginx", "hyper-proxy": "A bare proxy on hyper"}
+    for server, build in builds_in("floor").items():
+        titles[f"{server}+gateway+nodes=1"] = f"oncegate, {build} build"
+    nginx = runs_of("floor", server="nginx+cores=1")
+
+    rows = []
+    for server, title in titles.items():
+        runs = runs_of("floor", server=f"{server}+cores=1")
+        user = median(run["server_cpu_us_per_op"] - run["server_system_us_per_op"] for run in runs)
+        rows.append(
+            {
+                "Proxy": title,
+                "Requests a second": f"{middle(runs, 'ops_per_s'):,.0f}",
+                "÷ nginx": "" if runs == nginx else ratio(runs, nginx),
+                "User time": f"{user:.0f} µs",
+                "System time": f"{middle(runs, 'server_system_us_per_op'):.0f} µs",
+            }
+        )
+    return rows
+
+
 def shapes() -> list[Row]:
     usual = runs_of("shapes", server="oncegate")
     rows = []
@@ -154,4 +176,4 @@ def counters() -> list[Row]:
     ]
 
 
-TABLES = {table.__name__: table for table in (stores, proxy, shapes, overload, counters)}
+TABLES = {table.__name__: table for table in (stores, proxy, floor, shapes, overload, counters)}

@@ -60,6 +60,12 @@ TARGETS = [
         Case("proxy", "nginx", "passthrough", 64),
         0.7,
     ),
+    Target(
+        "Pass-through ÷ nginx, on one core",
+        Case("floor", "oncegate+gateway+nodes=1+cores=1", "passthrough", 64),
+        Case("floor", "nginx+cores=1", "passthrough", 64),
+        0.6,
+    ),
 ]
 
 

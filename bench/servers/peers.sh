@@ -16,7 +16,9 @@ check_peer() {
         require "$postgres_bin/postgres" postgresql && "$postgres_bin/postgres" --version
         ;;
     hyper) ;;
-    nginx | hyper-proxy | upstream) require nginx nginx-light && nginx -v 2>&1 ;;
+    nginx | nginx+cores=1 | hyper-proxy | hyper-proxy+cores=1 | upstream)
+        require nginx nginx-light && nginx -v 2>&1
+        ;;
     *) fail "unknown server '$1'; see bench/README.md" ;;
     esac
 }
@@ -109,7 +111,7 @@ start_postgres_quorum() { start_postgres_with_standbys 2; }
 
 upstream_address=$(address 20) proxy_address=$(address 21)
 
-launch_nginx() { # NAME ADDRESS WORKERS DIRECTIVES
+launch_nginx() { # NAME ADDRESS WORKERS DIRECTIVES [COMMAND_PREFIX...]
     cat >"$work/$1.conf" <<END
 daemon off;
 pid $1.pid;
@@ -123,12 +125,13 @@ http {
   server { listen $2 reuseport; location / { $4 } }
 }
 END
-    launch "$1" TERM nginx -e stderr -p "$work" -c "$work/$1.conf"
+    launch "$1" TERM "${@:5}" nginx -e stderr -p "$work" -c "$work/$1.conf"
     wait_until "$1" curl -fsS --noproxy '*' --max-time 5 "http://$2/"
 }
 
 launch_upstream() {
-    launch_nginx upstream "$upstream_address" 1 "default_type application/json; return 201 '{\"id\":1}';"
+    launch_nginx upstream "$upstream_address" 1 "default_type application/json; return 201 '{\"id\":1}';" \
+        "${on_other_cores[@]}"
 }
 
 start_upstream() {
@@ -138,13 +141,13 @@ start_upstream() {
 
 start_nginx() {
     launch_upstream
-    launch_nginx nginx "$proxy_address" "$(nproc)" \
-        'proxy_pass http://api; proxy_http_version 1.1; proxy_set_header Connection "";'
+    launch_nginx nginx "$proxy_address" "$("${on_own_core[@]}" nproc)" \
+        'proxy_pass http://api; proxy_http_version 1.1; proxy_set_header Connection "";' "${on_own_core[@]}"
     driver=http endpoints=("$proxy_address") node_pids=($!)
 }
 
 start_hyper() { # [UPSTREAM]
-    launch_node hyper KILL "$floor" "$proxy_address" "$@"
+    launch_node hyper KILL "${on_own_core[@]}" "$floor" "$proxy_address" "$@"
     driver=http endpoints=("$proxy_address")
 }
 

@@ -17,7 +17,15 @@ begin_server() {
     [[ -z $(ss -Hltn "sport >= :$port and sport <= :$((port + 21))") ]] ||
         fail "a port from $port to $((port + 21)) is in use; choose another range with --port"
     work=$(mktemp -d -t peerbench-XXXXXX)
-    driver='' records='' endpoints=() node_pids=()
+    driver='' records='' endpoints=() node_pids=() on_own_core=() on_other_cores=()
+}
+
+# Sets the command prefixes with which a proxy gets the first core, and its upstream and its load the others.
+reserve_core() {
+    local IFS=, cores
+    mapfile -t cores < <(python3 -c 'import os; print(*sorted(os.sched_getaffinity(0)), sep="\n")')
+    ((${#cores[@]} > 1)) || fail "+cores=1 needs a second core for the load generator"
+    on_own_core=(taskset -c "${cores[0]}") on_other_cores=(taskset -c "${cores[*]:1}")
 }
 
 # Linux shares the processors between sessions first, so each process gets its own, as on the rig.

@@ -42,6 +42,7 @@ fn sample_tree(pids: &[u32]) -> Result<ProcessTree> {
 #[derive(Default)]
 struct Usage {
     cpu: f64,
+    system: f64,
     context_switches: f64,
     thread_cpu: Vec<(String, f64)>,
 }
@@ -54,6 +55,7 @@ impl Usage {
             // Sampling is slow on a saturated machine, so each process has its own interval.
             let seconds = (end.sampled_at - start.sampled_at).as_secs_f64();
             usage.cpu += (end.cpu_seconds - start.cpu_seconds) / seconds;
+            usage.system += (end.system_seconds - start.system_seconds) / seconds;
             for (id, thread) in &end.threads {
                 let earlier = start.threads.get(id);
                 let (cpu, switches) =
@@ -74,6 +76,8 @@ impl Usage {
 pub struct Cost {
     /// The sum over all nodes.
     pub server_cpu_us_per_op: f64,
+    /// The part of that sum which was spent in the kernel.
+    server_system_us_per_op: f64,
     node_cpu_us_per_op: Vec<f64>,
     client_cpu_us_per_op: f64,
     context_switches_per_op: f64,
@@ -100,6 +104,7 @@ impl Cost {
         let (idle, total) = before.machine_ticks;
         Self {
             server_cpu_us_per_op: us_per_op(cpu),
+            server_system_us_per_op: us_per_op(nodes.iter().map(|node| node.system).sum()),
             node_cpu_us_per_op: nodes.iter().map(|node| us_per_op(node.cpu)).collect(),
             client_cpu_us_per_op: us_per_op(Usage::between(&before.client, &after.client).cpu),
             context_switches_per_op: switches / ops_per_s,
@@ -123,8 +128,9 @@ mod tests {
                 let name = format!("engine-{id}");
                 (id, Thread { name, cpu_seconds, context_switches: cpu_seconds * 100.0 })
             });
-            let cpu_seconds = thread_cpu.iter().sum();
-            BTreeMap::from([(1, Process { sampled_at, cpu_seconds, threads: threads.collect() })])
+            let cpu_seconds: f64 = thread_cpu.iter().sum();
+            let (system_seconds, threads) = (cpu_seconds / 4.0, threads.collect());
+            BTreeMap::from([(1, Process { sampled_at, cpu_seconds, system_seconds, threads })])
         };
         Sample { nodes: vec![node(), node()], client: node(), machine_ticks: (0.0, 0.0) }
     }
@@ -135,6 +141,7 @@ mod tests {
         let after = sample(start + Duration::from_secs(2), &[6.5, 0.5]);
         let cost = Cost::between(&sample(start, &[5.0]), &after, 1000.0);
         assert_eq!((cost.server_cpu_us_per_op, cost.client_cpu_us_per_op), (2000.0, 1000.0));
+        assert_eq!(cost.server_system_us_per_op, 500.0);
         assert_eq!((cost.context_switches_per_op, cost.busiest_thread_share), (0.2, 0.75));
         assert_eq!(cost.thread_shares, BTreeMap::from([("engine".to_owned(), 1.0)]));
     }

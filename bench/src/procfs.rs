@@ -16,6 +16,8 @@ pub struct Thread {
 pub struct Process {
     pub sampled_at: Instant,
     pub cpu_seconds: f64,
+    /// The part of `cpu_seconds` that was spent in the kernel.
+    pub system_seconds: f64,
     pub threads: BTreeMap<u32, Thread>,
 }
 
@@ -28,10 +30,12 @@ pub fn process(pid: u32) -> Option<Process> {
         .collect();
     // Both are lower bounds. Ticks are rounded down, which matters with hundreds of PostgreSQL
     // backends, and the exact per-thread times omit threads that have exited.
-    let ticks = stat_field(&stat, 14)? + stat_field(&stat, 15)?;
+    let system_ticks = stat_field(&stat, 15)?;
+    let ticks = stat_field(&stat, 14)? + system_ticks;
     let live: f64 = threads.values().map(|thread| thread.cpu_seconds).sum();
     let cpu_seconds = live.max(f64::from(ticks) / TICKS_PER_SECOND);
-    Some(Process { sampled_at, cpu_seconds, threads })
+    let system_seconds = f64::from(system_ticks) / TICKS_PER_SECOND;
+    Some(Process { sampled_at, cpu_seconds, system_seconds, threads })
 }
 
 fn thread(pid: u32, id: u32) -> Option<Thread> {
