@@ -129,7 +129,8 @@ mod tests {
                 (id, Thread { name, cpu_seconds, context_switches: cpu_seconds * 100.0 })
             });
             let cpu_seconds: f64 = thread_cpu.iter().sum();
-            let (system_seconds, threads) = (cpu_seconds / 4.0, threads.collect());
+            let system_seconds = cpu_seconds / 4.0;
+            let threads = threads.collect();
             BTreeMap::from([(1, Process { sampled_at, cpu_seconds, system_seconds, threads })])
         };
         Sample { nodes: vec![node(), node()], client: node(), machine_ticks: (0.0, 0.0) }
