@@ -104,8 +104,11 @@ pub const RELEASE_0_11: u16 = 16;
 /// Adds the policy settings of release 0.12.0, and a second ending of an operation's quarantine.
 pub const RELEASE_0_12: u16 = 17;
 
+/// Adds the policy settings of release 0.13.0.
+pub const RELEASE_0_13: u16 = 18;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = RELEASE_0_12;
+pub const SUPPORTED: u16 = RELEASE_0_13;
 
 /// The active version as one process knows it. Clones share it.
 #[derive(Clone, Default)]
