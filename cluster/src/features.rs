@@ -104,7 +104,7 @@ pub const RELEASE_0_11: u16 = 16;
 /// Adds the policy settings of release 0.12.0, and a second ending of an operation's quarantine.
 pub const RELEASE_0_12: u16 = 17;
 
-/// Adds the policy settings of release 0.13.0.
+/// Adds the policy settings of release 0.13.0, and the context of a request.
 pub const RELEASE_0_13: u16 = 18;
 
 /// The newest version that this release supports. It is also its wire version.

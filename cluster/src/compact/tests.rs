@@ -143,6 +143,25 @@ fn normalized_digest_survives_every_encoding() {
 }
 
 #[test]
+fn context_survives_every_encoding() {
+    for normalized in [None, Some([9; 32])] {
+        let mut claim = claim();
+        claim.print.set_context(vec![1, 2, 3]);
+        normalized.into_iter().for_each(|digest| claim.print.set_normalized(digest));
+        let mut generation = completed(tiny()).generation().unwrap().clone();
+        generation.print = claim.print.clone();
+        let entry = entry(Command::Claim(claim));
+        let record = Record::from(generation);
+
+        assert_eq!(version_for(&record), 18);
+        for encoding in [Encoding::Envelope, Encoding::Compact] {
+            assert_eq!(LogEntry::decode(&entry.encode(encoding)).unwrap(), entry);
+            assert_eq!(Record::decode(&record.encode(encoding)).unwrap(), record);
+        }
+    }
+}
+
+#[test]
 fn record_that_does_not_fit_keeps_its_envelope() {
     let changes: [fn(&mut Generation); 4] = [
         |generation| generation.tainted = true,

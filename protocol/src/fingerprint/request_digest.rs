@@ -1,5 +1,6 @@
 //! The request digest stored in a record.
 
+mod context;
 mod escapes;
 
 use std::sync::Arc;
@@ -21,8 +22,9 @@ pub(crate) static DEFAULT_RULES: Rules = Rules::DEFAULT;
 
 /// A fingerprint, the rules used to compute it, an outline of the body and details for operators.
 ///
-/// Only the fingerprint determines whether two requests match. The rules allow a comparable
-/// fingerprint to be computed, and the outline identifies the fields that differ.
+/// The fingerprint and the [context](Self::context) determine whether two requests match. The rules
+/// allow a comparable fingerprint to be computed, and the outline identifies the fields that
+/// differ.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RequestDigest {
     /// Digest of the request.
@@ -41,6 +43,9 @@ pub(crate) struct Notes {
     /// Encoded separately; see [`escapes`].
     #[serde(skip)]
     pub(crate) escapes: Option<Escapes>,
+    /// Encoded like `escapes`; see [`context`].
+    #[serde(skip)]
+    pub(crate) context: Vec<u8>,
 }
 
 /// The details exceed [`DETAILS_BYTES_MAX`].
@@ -50,12 +55,13 @@ pub struct DetailsTooLarge;
 
 impl Notes {
     const fn new(rules: Rules, outline: Outline) -> Self {
-        Self { rules, outline, details: Vec::new(), escapes: None }
+        Self { rules, outline, details: Vec::new(), escapes: None, context: Vec::new() }
     }
 
     fn is_default(&self) -> bool {
         self.details.is_empty()
             && self.escapes.is_none()
+            && self.context.is_empty()
             && self.outline.bytes() == 0
             && self.rules.are_default()
     }
@@ -116,14 +122,15 @@ impl RequestDigest {
     pub(crate) fn erased(&self) -> Self {
         let notes = Notes::new(self.rules().clone(), Outline::default());
         let escapes = self.notes.as_ref().and_then(|notes| notes.escapes.clone());
-        Self::new(self.fingerprint, Notes { escapes, ..notes })
+        Self::new(self.fingerprint, Notes { escapes, context: self.context().to_vec(), ..notes })
     }
 
-    /// Returns the size of the rules, outline, details and further digests in bytes.
+    /// Returns the size of the rules, outline, details, context and further digests in bytes.
     pub fn bytes(&self) -> usize {
         let Some(notes) = &self.notes else { return 0 };
         let escapes = notes.escapes.as_ref().map_or(0, Escapes::bytes);
-        notes.rules.bytes() + notes.outline.bytes() + notes.details.len() + escapes
+        let opaque = notes.details.len() + notes.context.len();
+        notes.rules.bytes() + notes.outline.bytes() + opaque + escapes
     }
 
     /// Whether a mismatch with `other` could be caused by different rules. Always false if this

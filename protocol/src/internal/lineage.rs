@@ -202,6 +202,13 @@ impl Lineage {
         (!kept.is_of(&claim.print, claim.operation.as_deref())).then_some(&kept.digest)
     }
 
+    /// The released request that has the fingerprint of `claim`, if it has another
+    /// [context](RequestDigest::context).
+    pub(crate) fn in_other_context(&self, claim: &Claim) -> Option<&RequestDigest> {
+        let released = self.released.iter().filter(|it| it.operation == claim.operation);
+        released.map(|it| &it.digest).find(|it| it.differs_only_in_context(&claim.print))
+    }
+
     /// The first attempts show how an incident began, and the last ones how it ended.
     fn push(&mut self, attempt: Attempt) {
         if self.attempts.len() >= ATTEMPTS_MAX {

@@ -182,7 +182,12 @@ impl From<RequestDigest> for internal::RequestDigest {
         let details = notes.details.map(|it| it.request).unwrap_or_default();
         Self::new(
             fingerprint,
-            internal::Notes { rules: notes.rules, outline: notes.outline, details, escapes: None },
+            internal::Notes {
+                rules: notes.rules,
+                outline: notes.outline,
+                details,
+                ..Default::default()
+            },
         )
     }
 }

@@ -8,6 +8,9 @@
 //! A request may also arrive in several spellings of its query, while the cluster is upgraded to
 //! feature version 16. Before that, each spelling counts as a request of its own once it is
 //! released.
+//!
+//! Two requests may also have one fingerprint and different contexts. Such a pair is either two
+//! requests, which must not share a derived key, or one, which must not get a second.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -32,6 +35,7 @@ const GRANTS_MAX: usize = 4;
 const TWICE: &str = "a request was charged twice";
 const SHARED: &str = "two requests had one derived key";
 const SWITCHED: &str = "the upgrade changed the derived key of a spelling";
+const MIXED: &str = "a request got the derived key or the response of another context";
 const REFUSED: &str = "a free key was refused";
 const UNLISTED: &str = "the timeline lacks an attempt that charged";
 
@@ -49,6 +53,8 @@ enum Bug {
     EarlierDetailsNotCompared,
     NothingRuledOut,
     ExactMatchLoses,
+    ContextNotCompared,
+    ContextInFingerprint,
 }
 
 impl Bug {
@@ -57,6 +63,7 @@ impl Bug {
             Self::RequestsNotCompared => SHARED,
             Self::NothingRuledOut => REFUSED,
             Self::ExactMatchLoses => SWITCHED,
+            Self::ContextNotCompared => MIXED,
             _ => TWICE,
         }
     }
@@ -67,10 +74,11 @@ impl Bug {
 struct Sent {
     request: u8,
     spelling: u8,
+    context: u8,
 }
 
-const FIRST: Sent = Sent { request: 0, spelling: 0 };
-const SECOND: Sent = Sent { request: 1, spelling: 0 };
+const FIRST: Sent = Sent { request: 0, spelling: 0, context: 0 };
+const SECOND: Sent = Sent { request: 1, ..FIRST };
 
 /// An attempt that reached the provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -102,6 +110,8 @@ struct World {
     /// Whether feature version 16 is active.
     is_upgraded: bool,
     was_refused: bool,
+    /// Whether a request got the response of one with another context.
+    was_mixed: bool,
     holder: Option<(Call, Grant)>,
     calls: BTreeSet<Call>,
 }
@@ -131,9 +141,14 @@ impl World {
     /// The digest of a claim. Its details hold the normalized one, as those of version 15 do.
     fn digest(&self, sent: Sent) -> RequestDigest {
         let usual = if self.bug == Bug::RequestsNotCompared { 0 } else { 10 * sent.request };
+        let usual =
+            usual + if self.bug == Bug::ContextInFingerprint { 100 * sent.context } else { 0 };
         let mut digest =
             RequestDigest::from(Fingerprint { version: 1, digest: [usual + sent.spelling; 32] });
         digest.set_details(vec![usual]).unwrap();
+        if self.bug != Bug::ContextNotCompared {
+            digest.set_context(vec![sent.context]);
+        }
         if self.is_upgraded && self.bug != Bug::EscapesNotCompared {
             digest.set_normalized([usual; 32]);
         }
@@ -189,6 +204,18 @@ impl World {
 
         loop {
             match self.apply(Command::Claim(claim.clone()), qualifier) {
+                Outcome::Reused { stored } if stored.differs_only_in_context(&claim.print) => {
+                    // Only a request that may have charged can keep another from a free key.
+                    let is_free = self.record(number).unwrap().generation().is_none();
+                    let is_rival = |it: &Call| it.sent.context != sent.context;
+                    self.was_refused |= is_free && !self.calls.iter().any(is_rival);
+                    return self;
+                }
+                Outcome::Replay(_) => {
+                    let completed = self.calls.iter().max_by_key(|call| call.fence);
+                    self.was_mixed |= completed.is_some_and(|it| it.sent.context != sent.context);
+                    return self;
+                }
                 Outcome::Reused { stored } => match self.redigest(&claim.print, &stored) {
                     Some(next) => claim.print = next,
                     None => {
@@ -268,11 +295,14 @@ impl World {
 
     fn violations(&self) -> BTreeSet<&'static str> {
         let mut found = BTreeSet::from_iter(self.was_refused.then_some(REFUSED));
+        found.extend(self.was_mixed.then_some(MIXED));
         for Call { sent, key, fence, is_upgraded } in &self.calls {
             let earlier = self.calls.iter().filter(|other| other.fence < *fence);
             let (same, others): (Vec<&Call>, Vec<_>) =
                 earlier.partition(|other| other.sent.request == sent.request);
             found.extend(others.iter().any(|other| other.key == *key).then_some(SHARED));
+            let is_mixed = |it: &&Call| it.key == *key && it.sent.context != sent.context;
+            found.extend(same.iter().any(is_mixed).then_some(MIXED));
 
             let known = Vec::from_iter(same.iter().filter(|it| *is_upgraded || it.sent == *sent));
             let is_new_key = !known.is_empty() && known.iter().all(|other| other.key != *key);
@@ -310,7 +340,7 @@ fn explore(start: World, requests: &[Sent]) -> (BTreeSet<&'static str>, usize) {
         }
         open.extend(world.steps(requests).into_iter().filter(|it| {
             let shard = (it.record(0), it.record(1), it.machine.grants);
-            let cluster = (it.naming, it.is_upgraded, it.was_refused);
+            let cluster = (it.naming, it.is_upgraded, it.was_refused, it.was_mixed);
             visited.insert((shard, cluster, it.grants, it.holder, it.calls.clone()))
         }));
     }
@@ -360,6 +390,16 @@ fn each_rule_for_escapes_is_necessary() {
     ] {
         let start = World { bug, naming: Naming::Retired, ..World::default() };
         assert!(explore(start, &SPELLINGS).0.contains(bug.violation()), "{bug:?}");
+    }
+}
+
+#[test]
+fn other_context_neither_shares_a_derived_key_nor_gets_a_second() {
+    let requests = [FIRST, Sent { context: 1, ..FIRST }, SECOND];
+    let start = |bug| World { bug, naming: Naming::Retired, is_upgraded: true, ..World::default() };
+    assert_eq!(explore(start(Bug::None), &requests), (BTreeSet::new(), GRANTS_MAX));
+    for bug in [Bug::ContextNotCompared, Bug::ContextInFingerprint] {
+        assert!(explore(start(bug), &requests).0.contains(bug.violation()), "{bug:?}");
     }
 }
 

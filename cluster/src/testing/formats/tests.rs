@@ -87,6 +87,23 @@ fn normalized_digest_and_clock_lag_are_pinned() {
     assert_eq!(compact.len(), released.encode(Encoding::Compact).len() + section.len());
 }
 
+#[test]
+fn context_is_pinned() {
+    let released = completed(packed(&json(b"{}")));
+    let mut generation = released.generation().unwrap().clone();
+
+    // The variant follows the format's version and the fingerprint.
+    let mut expected = [codec::encode(0, &generation.print), vec![0, 2, 9, 9]].concat();
+    assert_eq!(std::mem::replace(&mut expected[34], 3), 1);
+    generation.print.set_context(vec![9, 9]);
+    assert_eq!(codec::encode(0, &generation.print), expected);
+
+    let compact = Record::from(generation).encode(Encoding::Compact);
+    let section = [7, 2, 9, 9];
+    assert!(compact.windows(section.len()).any(|bytes| bytes == section));
+    assert_eq!(compact.len(), released.encode(Encoding::Compact).len() + section.len());
+}
+
 /// Expands a seed with a linear congruential generator. The output must never change.
 pub(crate) fn bytes(seed: u16) -> Vec<u8> {
     let mut state = u32::from(seed);

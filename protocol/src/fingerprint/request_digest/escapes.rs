@@ -99,7 +99,7 @@ impl RequestDigest {
 }
 
 /// The encoding of a digest's notes, which are no envelope. The first two variants have the bytes
-/// of the `Option` that earlier releases read, and those releases refuse the third.
+/// of the `Option` that earlier releases read, and those releases refuse the others.
 #[derive(Serialize, Deserialize)]
 enum Form<'a> {
     Default,
@@ -107,6 +107,11 @@ enum Form<'a> {
     WithEscapes(
         Cow<'a, Notes>,
         #[serde(serialize_with = "crate::internal::envelope::since::<16, _, _>")] Cow<'a, Escapes>,
+    ),
+    WithContext(
+        Cow<'a, Notes>,
+        Option<Cow<'a, Escapes>>,
+        #[serde(serialize_with = "crate::internal::envelope::since::<18, _, _>")] Cow<'a, [u8]>,
     ),
 }
 
@@ -116,6 +121,11 @@ pub(super) fn serialize<S: Serializer>(
 ) -> Result<S::Ok, S::Error> {
     let form = match notes.as_deref() {
         None => Form::Default,
+        Some(notes) if !notes.context.is_empty() => Form::WithContext(
+            Cow::Borrowed(notes),
+            notes.escapes.as_ref().map(Cow::Borrowed),
+            Cow::Borrowed(&notes.context),
+        ),
         Some(notes) => match &notes.escapes {
             None => Form::Plain(Cow::Borrowed(notes)),
             Some(escapes) => Form::WithEscapes(Cow::Borrowed(notes), Cow::Borrowed(escapes)),
@@ -133,5 +143,10 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(
         Form::WithEscapes(notes, escapes) => {
             Some(Arc::new(Notes { escapes: Some(escapes.into_owned()), ..notes.into_owned() }))
         }
+        Form::WithContext(notes, escapes, context) => Some(Arc::new(Notes {
+            escapes: escapes.map(Cow::into_owned),
+            context: context.into_owned(),
+            ..notes.into_owned()
+        })),
     })
 }

@@ -42,6 +42,7 @@ pub(super) struct CompactRequest {
     expires_unknown: bool,
     search_terms: Vec<u64>,
     escapes: Option<Escapes>,
+    context: ByteBuf,
 }
 
 envelope! { struct CompactRequest {
@@ -52,6 +53,7 @@ envelope! { struct CompactRequest {
     4 @ 12 => expires_unknown,
     5 @ 12 => search_terms,
     6 @ 16 => escapes,
+    7 @ 18 => context,
 }}
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -75,7 +77,7 @@ impl Request {
             return None;
         }
 
-        let Notes { rules, outline, details, escapes } =
+        let Notes { rules, outline, details, escapes, context } =
             print.notes.as_deref().cloned().unwrap_or_default();
         Some(CompactRequest {
             token,
@@ -101,6 +103,7 @@ impl Request {
             expires_unknown,
             search_terms,
             escapes,
+            context: context.into(),
         })
     }
 }
@@ -109,7 +112,8 @@ impl CompactRequest {
     pub(super) fn expand(self) -> Request {
         let Self { token, outline, rules, expires_unknown, search_terms, escapes, .. } = self;
         let fingerprint = Fingerprint { version: FINGERPRINT_VERSION, digest: self.fingerprint };
-        let notes = Notes { rules, outline, details: self.details.into_vec(), escapes };
+        let details = self.details.into_vec();
+        let notes = Notes { rules, outline, details, escapes, context: self.context.into_vec() };
         let terms = RecordPolicy {
             retention: match self.retention {
                 FOREVER => Retention::Forever,

@@ -18,8 +18,10 @@ pub(super) fn claim(context: &Context, row: Row<'_>, claim: &Claim) -> Decision 
             Decision::keep(Outcome::Reused { stored: Box::new(stored) })
         }
         Row::Released(Generation { lineage: Some(lineage), .. }, _)
-            if let Some(stored) =
-                lineage.incomparable_with(claim).or_else(|| lineage.rejection_against(claim)) =>
+            if let Some(stored) = lineage
+                .incomparable_with(claim)
+                .or_else(|| lineage.rejection_against(claim))
+                .or_else(|| lineage.in_other_context(claim)) =>
         {
             Decision::keep(Outcome::Reused { stored: Box::new(stored.clone()) })
         }
@@ -55,7 +57,7 @@ impl<'a> FreeKey<'a> {
     /// A lookup may have searched for this request's values alone, so it shows nothing about
     /// another request with the key.
     fn released(generation: &'a Generation, watermark: Watermark, claim: &Claim) -> Self {
-        let is_known = watermark.index > 0 && another(generation, claim).is_none();
+        let is_known = watermark.index > 0 && other_request(generation, claim).is_none();
         Self {
             watermark: Some(watermark),
             history: &generation.history,
@@ -289,8 +291,16 @@ fn admitted(context: &Context, claim: &Claim, watermark: Option<Watermark>) -> b
         && watermark.is_none_or(|watermark| index >= watermark.index)
 }
 
-/// Returns the rejection for a claim whose operation or fingerprint differs from the record's.
+/// Returns the rejection for a claim that may not be a retry of the record's request.
 fn another(generation: &Generation, claim: &Claim) -> Option<Outcome> {
+    other_request(generation, claim).or_else(|| {
+        let differs = generation.print.differs_only_in_context(&claim.print);
+        differs.then(|| Outcome::Reused { stored: Box::new(generation.print.clone()) })
+    })
+}
+
+/// Returns the rejection for a claim whose operation or fingerprint differs from the record's.
+fn other_request(generation: &Generation, claim: &Claim) -> Option<Outcome> {
     if generation.operation != claim.operation {
         return Some(Outcome::OtherOperation);
     }

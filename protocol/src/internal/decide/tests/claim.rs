@@ -139,3 +139,30 @@ fn claim_awaits_an_ordinary_lookup_unless_a_restore_left_the_key_open() {
     assert!(!is_awaited(QUARANTINED, plain(QUEUED)));
     assert!(!is_awaited(Context { quarantine: Some(BACKUP), ..CONTEXT }, held()));
 }
+
+#[test]
+fn other_context_is_rejected_in_every_state_and_an_empty_one_in_none() {
+    let in_context = |state, released: bool| {
+        let mut generation = deduplicated(state, true);
+        generation.print.set_context(b"acme".to_vec());
+        if !released {
+            return generation;
+        }
+        match generation.handed_over(Handover::SameKey).freed(&Context { index: 1, ..CONTEXT }) {
+            Record::Live(freed) => *freed,
+            Record::Tombstone(_) => panic!("the request is forgotten"),
+        }
+    };
+    let is_reused = |generation: &Generation, context: &[u8]| {
+        let mut claim = retry();
+        claim.print.set_context(context.to_vec());
+        matches!(outcome(generation, claim), Outcome::Reused { .. })
+    };
+
+    let live = [LEASED, OVER, QUEUED, completed(201)].map(|state| in_context(state, false));
+    for generation in live.iter().chain([&in_context(QUEUED, true)]) {
+        assert!(is_reused(generation, b"globex"), "{generation:?}");
+        assert!(!is_reused(generation, b"acme") && !is_reused(generation, b""), "{generation:?}");
+    }
+    assert!(!is_reused(&plain(completed(201)), b"globex"));
+}
