@@ -220,6 +220,12 @@ fn data_directories_of_0_11_0_replay_every_record_and_keep_journals() {
     check_data_directory("2eabb58c-encrypted", 28);
 }
 
+#[test]
+fn data_directories_of_0_12_0_replay_every_record_and_keep_journals() {
+    check_data_directory("2e1d927f", 178);
+    check_data_directory("2e1d927f-encrypted", 28);
+}
+
 fn check_data_directory(release: &str, exchanges: usize) {
     run(async {
         let upstream = Upstream::start().await;
@@ -342,6 +348,13 @@ fn backups_of_0_11_0_restore_their_records_and_journals() {
 }
 
 #[test]
+fn backups_of_0_12_0_restore_their_records_and_journals() {
+    check_backup("2e1d927f", 164);
+    check_backup("2e1d927f-encrypted", 14);
+    check_backup("2e1d927f-continuous", 14);
+}
+
+#[test]
 fn continuous_backup_of_0_3_0_is_continued_after_the_upgrade() {
     check_continued_backup("e1cb474d-continuous");
 }
@@ -384,6 +397,11 @@ fn continuous_backup_of_0_10_0_is_continued_after_the_upgrade() {
 #[test]
 fn continuous_backup_of_0_11_0_is_continued_after_the_upgrade() {
     check_continued_backup("2eabb58c-continuous");
+}
+
+#[test]
+fn continuous_backup_of_0_12_0_is_continued_after_the_upgrade() {
+    check_continued_backup("2e1d927f-continuous");
 }
 
 fn check_continued_backup(release: &str) {
