@@ -8,7 +8,7 @@
 # Environment: PARTS selects what runs [clients manual]. The examples are among the client tests.
 #              LANGUAGES, EXHAUSTIVE and ONCEGATE_TOOLS are as for scripts/sdk.sh.
 set -euo pipefail
-release=2eabb58c
+release=2e1d927f
 root=$(realpath "$(dirname "$0")/..")
 binary=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
 export ONCEGATE_TOOLS=${ONCEGATE_TOOLS:-$root/.oncegate/tools}
