@@ -28,11 +28,10 @@ const DEFAULTS: &str = r#"
 [defaults]
 # A key is valid for one request across the whole API, and not once for each route.
 scope = "account"
-# If your API crashes in a request, block that key until it expires after 24 hours.
+# Keep keys for as long as clients retry. A browser's background sync can do so for a week.
+retention = "7d"
+# If your API crashes in a request, block that key until it expires.
 on_unknown = "expire"
-# A 503 from your API releases the key, so the retry runs. Does your API have a timeout layer,
-# which answers 503 while the handler goes on? If so, remove the # from the next line.
-# store = { "503" = "unknown" }
 "#;
 
 const MONEY: &str = r#"
@@ -42,6 +41,8 @@ const MONEY: &str = r#"
 match = ROUTE
 # After a crash or a 503, block the key until an operator has checked what happened.
 money = true
+# Refuse a request without a key, because its retry would pay again.
+required = true
 # After a 500, the card may have been charged. Block the key in that case too.
 store = { "500" = "unknown" }
 "#;

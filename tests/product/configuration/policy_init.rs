@@ -29,24 +29,25 @@ fn policy_omits_whatever_no_flag_names() {
         "auth": { "passthrough": {
             "tenant": "app", "from": ["header:Authorization"], "credentials": "rotating",
         } },
-        "defaults": { "scope": "account", "on_unknown": "expire" },
+        "defaults": { "scope": "account", "retention": "7d", "on_unknown": "expire" },
     });
     assert_eq!(settings(&[]), expected);
 
-    let operation = json!({ "match": "POST /pay", "money": true, "store": { "500": "unknown" } });
+    let operation = json!({
+        "match": "POST /pay", "money": true, "required": true, "store": { "500": "unknown" },
+    });
     assert_eq!(settings(&["--money", "POST /pay"])["operation"], json!([operation]));
 }
 
 #[test]
-fn each_setting_follows_a_comment_and_the_rule_for_a_timeout_layer_can_be_uncommented() {
+fn each_setting_follows_a_comment() {
     let text = printed(&["--session-cookie=sid", "--money=POST /pay", "--reference=/order_id"]);
     let lines = Vec::from_iter(text.lines());
     for pair in lines.windows(2).filter(|pair| !pair[1].is_empty() && !pair[1].starts_with('#')) {
         assert!(pair[0].starts_with("# "), "{pair:?}");
     }
 
-    let declared: Value = toml::from_str(&text.replace("# store =", "store =")).unwrap();
-    assert_eq!(declared["defaults"]["store"], json!({ "503": "unknown" }));
+    let declared: Value = toml::from_str(&text).unwrap();
     assert_eq!(declared["auth"]["passthrough"]["from"][1], "cookie:sid");
 }
 

@@ -41,6 +41,11 @@ pub(crate) fn guide_policy() -> String {
     initial_policy(&["--money", "POST /payments", "--reference", "/order_id"])
 }
 
+/// The guide's policy, under which a payment without a key also reaches the API.
+pub(crate) fn guide_policy_with_optional_keys() -> String {
+    guide_policy().replace("required = true", "required = false")
+}
+
 /// An admin table to append to a policy. The name is also the token.
 pub(crate) fn admin(name: &str, role: &str) -> String {
     let digest = digest(name);

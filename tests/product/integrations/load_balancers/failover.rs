@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use super::{ID, post, start_all};
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{HttpResponse, send};
-use crate::support::policy::guide_policy;
+use crate::support::policy::guide_policy_with_optional_keys;
 use crate::support::proxy::{Kind, Proxy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
@@ -41,7 +41,8 @@ pub(super) async fn start_cluster_with(
     operations: &str,
     gateway: &str,
 ) -> Cluster {
-    let text = guide_policy().replace("[defaults]", "[defaults]\nlease = '4s'") + operations;
+    let text = guide_policy_with_optional_keys().replace("[defaults]", "[defaults]\nlease = '4s'")
+        + operations;
     let mut cluster = Setup::new(text, upstream.address).prepare();
     cluster.add_slot();
     for (index, region) in ["local", "remote", "remote", "local"].into_iter().enumerate() {

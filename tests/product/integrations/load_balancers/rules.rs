@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use super::{CLIENT, ID, PROBE, executions, request, shipped, start_all_with};
 use crate::support::cluster::Setup;
 use crate::support::http::{HttpResponse, send};
-use crate::support::policy::guide_policy;
+use crate::support::policy::guide_policy_with_optional_keys;
 use crate::support::proxy::{Kind, Proxy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
@@ -236,7 +236,8 @@ async fn visit(proxy: &Proxy, method: &Method, path: &str) -> HttpResponse {
 fn every_request_meets_the_access_rule_the_rate_limit_and_the_identity_header() {
     run(async {
         let upstream = Upstream::start().await;
-        let cluster = Setup::single(guide_policy(), upstream.address).start().await;
+        let cluster =
+            Setup::single(guide_policy_with_optional_keys(), upstream.address).start().await;
         let (service, address) = Service::start(cluster.gateway(0).ip()).await;
         let edit = |file: &str, text| with_rules(file, text, address);
         let proxies =
