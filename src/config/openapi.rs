@@ -18,9 +18,9 @@ use std::path::Path;
 use serde_json::Value;
 
 pub(crate) use self::check::check;
-use self::document::{Document, members};
+use self::document::{Document, Parameter, members};
 use self::keys::Key;
-use self::paths::Server;
+use self::paths::{Routes, Server};
 use self::security::Security;
 use super::{Diagnostic, Route, Severity};
 
@@ -40,13 +40,19 @@ pub(crate) struct Api {
 struct Endpoint {
     /// The method and the full path, as the document spells it.
     label: String,
-    /// The route that matches it, or why there is none.
-    route: Result<Route, &'static str>,
+    /// The routes that match it, or why there are none.
+    routes: Result<Routes, &'static str>,
     /// The host of its server, which may be empty.
     host: String,
     key: Key,
     /// Whether it accepts requests without a credential; `None` if no `security` applies.
     is_public: Option<bool>,
+}
+
+impl Endpoint {
+    fn routes(&self) -> impl Iterator<Item = &Route> {
+        self.routes.iter().flat_map(|routes| &routes.list)
+    }
 }
 
 impl Api {
@@ -85,6 +91,7 @@ impl<'a> Reader<'a> {
         for (name, scheme) in members(document.security_schemes()?) {
             self.security.add_scheme(name, document.resolve(scheme)?);
         }
+        let mut count = 0;
         for (path, own) in document.paths()? {
             let item = PathItem { own, target: document.resolve(own)? };
             if !path.starts_with('/') || !(item.target.is_object() || item.target.is_null()) {
@@ -92,9 +99,12 @@ impl<'a> Reader<'a> {
             }
             for method in ["POST", "PATCH", "PUT", "DELETE"] {
                 let endpoint = self.endpoint(method, path, item);
-                endpoints.extend(endpoint.map_err(|why| format!("{method} {path}: {why}"))?);
+                if let Some(endpoint) = endpoint.map_err(|why| format!("{method} {path}: {why}"))? {
+                    count += endpoint.routes().count().max(1);
+                    endpoints.push(endpoint);
+                }
             }
-            if endpoints.len() > ENDPOINTS_MAX {
+            if count > ENDPOINTS_MAX {
                 return Err(format!("the document has more than {ENDPOINTS_MAX} routes; split it"));
             }
         }
@@ -120,8 +130,9 @@ impl<'a> Reader<'a> {
         let mut lists = lists.into_iter().flatten().filter_map(Value::as_array);
         let server = self.server(lists.find(|it| !it.is_empty()).map_or(&[], Vec::as_slice));
         let path = server.path + path;
-        let route = match method {
-            "POST" | "PATCH" => paths::route(method, &paths::expand(&path, &parameters))
+        let choices = |name: &str| self.choices(&parameters, name);
+        let routes = match method {
+            "POST" | "PATCH" => Routes::of(method, &paths::expand(&path, &parameters), choices)
                 .ok_or("no \"match\" can express it"),
             _ if key.is_declared() => Err("oncegate protects only POST and PATCH"),
             _ => return Ok(None),
@@ -131,7 +142,13 @@ impl<'a> Reader<'a> {
         let is_empty = |choice: &Value| choice.as_object().is_some_and(|it| it.is_empty());
         let is_public = choices.map(|it| it.is_empty() || it.iter().any(is_empty));
         let label = format!("{method} {path}");
-        Ok(Some(Endpoint { label, route, host: server.host, key, is_public }))
+        Ok(Some(Endpoint { label, routes, host: server.host, key, is_public }))
+    }
+
+    /// All values of a path's parameter, if the document lists them.
+    fn choices(&self, parameters: &[Parameter<'a>], name: &str) -> Option<Vec<String>> {
+        let own = parameters.iter().find(|it| it.place == "path" && it.name == name)?.definition;
+        paths::choices(self.document.resolve(own.get("schema").unwrap_or(own)).ok()?)
     }
 
     /// The first of these servers, with the base path that the user chose.

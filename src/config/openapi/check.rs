@@ -17,7 +17,7 @@ use crate::config::{Diagnostic, Policy, Route, RouteMatch, Severity};
 /// `text` is the source of `policy`.
 pub(crate) fn check(apis: &[Api], file: &Path, text: &str, policy: &Policy) -> Vec<Diagnostic> {
     let endpoints = || apis.iter().flat_map(|api| &api.endpoints);
-    let known: Vec<&Route> = endpoints().flat_map(|it| &it.route).collect();
+    let known: Vec<&Route> = endpoints().flat_map(Endpoint::routes).collect();
     let diagnostics = Diagnostics::new(file, text);
     for (at, route) in listed_routes(text).unwrap_or_default() {
         if !known.iter().any(|it| it.overlaps(&route)) {
@@ -47,7 +47,7 @@ pub(crate) fn check(apis: &[Api], file: &Path, text: &str, policy: &Policy) -> V
 
 /// Points out a possible key, unless the policy has decided where the endpoint's key is.
 fn unread_suggestion(policy: &Policy, endpoint: &Endpoint) -> Option<String> {
-    let (route, sources) = (endpoint.route.as_ref().ok()?, &endpoint.key.suggestions);
+    let (route, sources) = (endpoint.routes().next()?, &endpoint.key.suggestions);
     let (first, settings) = (sources.first()?, operation(policy, route, &endpoint.host).settings);
     let mut headers = sources.iter().filter_map(|it| it.strip_prefix("header:"));
     let is_decided = settings.required
@@ -81,10 +81,14 @@ fn nearest<'a>(route: &Route, known: &[&'a Route]) -> Option<&'a Route> {
 /// Why the policy ignores an endpoint's key. It is only a warning if the policy asks for that or
 /// cannot change it.
 fn gap(policy: &Policy, endpoint: &Endpoint) -> Option<(Severity, String)> {
-    let matched = match &endpoint.route {
-        Ok(route) => operation(policy, route, &endpoint.host),
-        Err(why) => return Some((Severity::Warning, (*why).to_owned())),
-    };
+    match &endpoint.routes {
+        Ok(routes) => routes.list.iter().find_map(|route| route_gap(policy, endpoint, route)),
+        Err(why) => Some((Severity::Warning, (*why).to_owned())),
+    }
+}
+
+fn route_gap(policy: &Policy, endpoint: &Endpoint, route: &Route) -> Option<(Severity, String)> {
+    let matched = operation(policy, route, &endpoint.host);
     let (settings, key) = (matched.settings, &endpoint.key);
     if !matched.listed && !policy.honours(&matched) {
         let why = "\"protect\" is \"listed\" and no operation matches it; add it to a \"match\"";

@@ -80,6 +80,9 @@ const PUBLIC: &str = "\
 tenant = \"app\"
 ";
 
+const INSIDE_SEGMENT: &str = "a \"match\" cannot have a parameter inside a segment; add the paths \
+    that your clients use to an [[operation]], or their requests get [defaults]";
+
 /// The settings that the routes of one `[[operation]]` share.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Group<'a> {
@@ -93,7 +96,7 @@ impl Api {
     pub(crate) fn policy(&self) -> Result<(String, Vec<String>), String> {
         let (groups, mut warnings) = self.groups();
         warnings.extend(self.key_warnings());
-        if groups.is_empty() {
+        if self.endpoints.iter().all(|it| it.routes.is_err()) {
             return Err("the document has no POST or PATCH route that a policy can list".into());
         }
         let mut text = Kind::Policy.schema_directive();
@@ -115,7 +118,7 @@ impl Api {
     /// One warning for each uncertain key, with the routes that have it.
     fn key_warnings(&self) -> Vec<String> {
         let mut routes = BTreeMap::<_, Vec<&str>>::new();
-        for Endpoint { label, key, .. } in self.endpoints.iter().filter(|it| it.route.is_ok()) {
+        for Endpoint { label, key, .. } in self.endpoints.iter().filter(|it| it.routes.is_ok()) {
             let inferred = key.fields.iter().filter(|_| key.is_inferred).map(|field| {
                 format!(
                     "\"{field}\" is taken for the idempotency key; remove it from \"key_from\" if \
@@ -146,24 +149,27 @@ impl Api {
         // Of two ambiguous routes, the one that differs more from the defaults is listed.
         let mut endpoints: Vec<_> = self.endpoints.iter().collect();
         endpoints.sort_by_key(|it| (it.key.fields.is_empty(), !it.key.is_required));
-        for Endpoint { label, route, key, is_public, .. } in endpoints {
-            let route = match route {
-                Ok(route) => route,
-                Err(why) => {
-                    omitted.push(format!("{label} is not listed, because {why}"));
-                    continue;
-                }
+        for endpoint @ Endpoint { label, routes, key, is_public, .. } in endpoints {
+            let obstacle = match routes {
+                Ok(routes) => routes.is_widened.then_some(INSIDE_SEGMENT),
+                Err(why) => Some(*why),
             };
-            if let Some(other) = groups.values().flatten().find(|it| it.ambiguous_with(route)) {
-                omitted.push(format!(
-                    "{label} is not listed, because it overlaps {other}; its other requests get \
-                     [defaults]"
-                ));
+            if let Some(why) = obstacle {
+                omitted.push(format!("{label} is not listed, because {why}"));
                 continue;
             }
-            let is_public = is_public.unwrap_or(is_public_by_default);
-            let group = Group { is_public, is_optional: !key.is_required, fields: &key.fields };
-            groups.entry(group).or_default().push(route);
+            for route in endpoint.routes() {
+                if let Some(other) = groups.values().flatten().find(|it| it.ambiguous_with(route)) {
+                    omitted.push(format!(
+                        "{label} is not listed, because it overlaps {other}; its other requests \
+                         get [defaults]"
+                    ));
+                    continue;
+                }
+                let is_public = is_public.unwrap_or(is_public_by_default);
+                let group = Group { is_public, is_optional: !key.is_required, fields: &key.fields };
+                groups.entry(group).or_default().push(route);
+            }
         }
         (groups, omitted)
     }

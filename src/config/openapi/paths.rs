@@ -12,6 +12,9 @@ const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"');
 /// Variables are substituted only while the URL is shorter than this.
 const URL_BYTES_MAX: usize = 8 << 10;
 
+/// The most routes that one path template becomes.
+const SPELLINGS_MAX: usize = 16;
+
 #[derive(Default)]
 pub(super) struct Server {
     pub(super) host: String,
@@ -93,26 +96,95 @@ pub(super) fn expand(template: &str, parameters: &[Parameter<'_>]) -> String {
     template.split_inclusive('}').map(|it| expanded(it).unwrap_or_else(|| it.to_owned())).collect()
 }
 
-/// The narrowest route that matches every request to this path template.
-pub(super) fn route(method: &str, template: &str) -> Option<Route> {
-    let segments: Option<Vec<_>> = without_query(template).split('/').map(segment).collect();
+/// The routes that together match the requests to a path template.
+pub(super) struct Routes {
+    pub(super) list: Vec<Route>,
+    /// Whether they also match other paths, because a parameter is inside a segment.
+    pub(super) is_widened: bool,
+}
+
+impl Routes {
+    /// `choices` gives all the values of a parameter, if the document lists them.
+    pub(super) fn of(
+        method: &str,
+        template: &str,
+        choices: impl Fn(&str) -> Option<Vec<String>>,
+    ) -> Option<Self> {
+        let template = with_braces(without_query(template));
+        let exact = spell_out(&template, choices).and_then(|templates| {
+            templates.iter().map(|it| route(method, it, exact_segment)).collect()
+        });
+        Some(match exact {
+            Some(list) => Self { list, is_widened: false },
+            None => Self { list: vec![route(method, &template, wide_segment)?], is_widened: true },
+        })
+    }
+}
+
+/// Rewrites the parameters of `/users/:id.:format` as `{id}` and `{format}`.
+fn with_braces(template: &str) -> String {
+    let rewrite = |part: &str| {
+        let Some(text) = part.strip_prefix(':') else { return part.to_owned() };
+        let end = text.find(|it: char| !it.is_alphanumeric() && !"-_".contains(it));
+        let (name, rest) = text.split_at(end.unwrap_or(text.len()));
+        format!("{{{name}}}{rest}")
+    };
+    template.split_inclusive(['/', '.']).map(rewrite).collect()
+}
+
+/// One template for each choice of the parameters that do not start their segment.
+fn spell_out(template: &str, choices: impl Fn(&str) -> Option<Vec<String>>) -> Option<Vec<String>> {
+    let mut templates = vec![String::new()];
+    for part in template.split_inclusive('}') {
+        let endings = match part.strip_suffix('}').and_then(|it| it.split_once('{')) {
+            Some((before, name)) if !before.ends_with('/') => {
+                choices(name)?.iter().map(|value| format!("{before}{value}")).collect()
+            }
+            _ => vec![part.to_owned()],
+        };
+        if !(1..=SPELLINGS_MAX).contains(&(templates.len() * endings.len())) {
+            return None;
+        }
+        let extend = |start: String| endings.iter().map(move |end| format!("{start}{end}"));
+        templates = templates.into_iter().flat_map(extend).collect();
+    }
+    Some(templates)
+}
+
+/// The values of a schema's `enum`, if each can stand in a path as it is.
+pub(super) fn choices(schema: &Value) -> Option<Vec<String>> {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || ".-_".contains(it);
+    let text = |value: &Value| match value {
+        Value::String(text) => text.chars().all(is_plain).then(|| text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        _ => None,
+    };
+    schema["enum"].as_array()?.iter().map(text).collect()
+}
+
+fn route(method: &str, template: &str, segment: fn(&str) -> Option<String>) -> Option<Route> {
+    let segments: Option<Vec<_>> = template.split('/').map(segment).collect();
     Route::parse(&format!("{method} {}", normalize_path(&segments?.join("/")))).ok()
 }
 
-/// Widens a segment that a route cannot express, such as `v{major}.{minor}`, to one parameter.
-fn segment(text: &str) -> Option<String> {
-    if let Some(name) = text.strip_prefix(':') {
-        return Some(format!("{{{name}}}"));
-    }
-    let Some((_, last)) = text.rsplit_once('{') else {
+/// A literal, or a parameter and its suffix. [`Route::parse`] refuses any other form.
+fn exact_segment(text: &str) -> Option<String> {
+    let Some(parameter) = text.strip_prefix('{') else {
         return Some(utf8_percent_encode(text, ENCODED).to_string());
     };
-    let (name, suffix) = last.split_once('}')?;
+    let (name, suffix) = parameter.split_once('}')?;
     // Amazon API Gateway writes the rest of the path as `{proxy+}`.
     let rest = if name.ends_with('+') || name.starts_with('*') { "*" } else { "" };
     let name =
         name.trim_matches(['+', '*']).replace(|it: char| !it.is_alphanumeric() && it != '-', "_");
-    let exact = format!("{{{rest}{name}}}{suffix}");
-    let is_valid = Route::parse(&format!("POST /{exact}")).is_ok();
-    Some(if is_valid { exact } else { format!("{{{rest}{name}}}") })
+    Some(format!("{{{rest}{name}}}{suffix}"))
+}
+
+/// Widens a segment that a route cannot express, such as `v{major}.{minor}`, to its last parameter.
+fn wide_segment(text: &str) -> Option<String> {
+    let segment = exact_segment(&text[text.rfind('{').unwrap_or(0)..])?;
+    match Route::parse(&format!("POST /{segment}")) {
+        Ok(_) => Some(segment),
+        Err(_) => segment.split_inclusive('}').next().map(str::to_owned),
+    }
 }

@@ -117,16 +117,57 @@ fn templates_become_routes_that_match_their_requests() {
         ("/files/{proxy+}", "/files/a/b"),
         ("/#Action=Send", "/"),
     ] {
-        assert!(
-            paths::route("POST", template).unwrap().is_of(&Method::POST, request),
-            "{template}"
-        );
+        let routes = Routes::of("POST", template, |_| None).unwrap();
+        assert!(routes.list[0].is_of(&Method::POST, request), "{template}");
     }
     for url in ["https://a.example/v1.0", "//a/v1.0/", "a.example/v1.0", "./v1.0", "{host}/v1.0"] {
         assert_eq!(Server::read(&json!({ "url": url })).path, "/v1.0", "{url}");
     }
     let moved = Api::parse(Path::new("api"), SHOP, Some("/")).unwrap();
     assert_eq!(moved.endpoints[0].label, "POST /charges");
+}
+
+#[test]
+fn parameter_inside_a_segment_is_spelled_out_or_omitted() {
+    let parameter = |name, schema| json!({ "name": name, "in": "path", "schema": schema });
+    let post = json!({ "post": { "parameters": [
+        parameter("format", json!({ "enum": ["json", "xml"] })),
+        parameter("major", json!({ "enum": [1] })),
+        parameter("odd", json!({ "enum": ["a/b"] })),
+        parameter("many", json!({ "enum": Vec::from_iter(0..17) })),
+    ] } });
+    for (template, expected) in [
+        ("/entries.{format}", &["/entries.json", "/entries.xml"][..]),
+        ("/entries/{id}.{format}", &["/entries/{id}.json", "/entries/{id}.xml"]),
+        ("/entries/:id.:format", &["/entries/{id}.json", "/entries/{id}.xml"]),
+        ("/v{major}/{format}", &["/v1/{format}"]),
+        ("/entries/:id.json", &["/entries/{id}.json"]),
+        ("/entries.{type}", &[]),
+        ("/entries.:type", &[]),
+        ("/entries.{odd}", &[]),
+        ("/entries.{many}", &[]),
+        ("/users({id})", &[]),
+        ("/@{user}/posts", &[]),
+        ("/{base}...{head}", &[]),
+        ("/{id}@cancel", &[]),
+        ("/files{proxy+}", &[]),
+    ] {
+        let (text, warnings) = api(&with_paths(&json!({ template: post }))).policy().unwrap();
+        let policy = parsed(&text);
+        let is_listed = |path: &str| policy.matching(&Method::POST, path).listed;
+        assert_eq!(policy.operations().len(), expected.len(), "{template}: {text}");
+        assert!(expected.iter().all(|path| text.contains(&format!("\"POST {path}\""))), "{text}");
+        assert!(!is_listed("/login"), "{template}");
+        let is_reported = warnings.iter().any(|it| it.contains("inside a segment"));
+        assert_eq!(is_reported, expected.is_empty(), "{template}");
+    }
+}
+
+#[test]
+fn check_accepts_a_path_of_an_omitted_template() {
+    let api = api(&with_paths(&json!({ "/entries.{format}": { "post": {} } })));
+    let policy = "[[operation]]\nmatch = 'POST /entries.json'";
+    assert!(check(&[api], Path::new("policy.toml"), policy, &parsed(policy)).is_empty());
 }
 
 #[test]
