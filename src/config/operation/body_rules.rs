@@ -30,7 +30,14 @@ pub(crate) struct BodyRules(Vec<Rule>);
 #[derive(Debug)]
 struct Rule {
     effect: Effect,
-    conditions: Vec<Condition>,
+    conditions: Vec<BodyCondition>,
+}
+
+#[derive(Debug)]
+struct BodyCondition {
+    condition: Condition,
+    /// With `{ not = … }`, the value must be present, and none of the listed ones.
+    is_negated: bool,
 }
 
 /// The effect of the rules under a key of `store`, or `None` if the key is a status.
@@ -65,6 +72,10 @@ impl BodyRules {
         (!rules.is_empty()).then(|| Arc::new(Self(rules)))
     }
 
+    pub(crate) fn has_negation(&self) -> bool {
+        self.0.iter().flat_map(|rule| &rule.conditions).any(|it| it.is_negated)
+    }
+
     /// The rules in the policy's syntax, with a list for each effect.
     pub(crate) fn published(&self) -> Map<String, Value> {
         let groups = self.0.chunk_by(|one, other| one.effect == other.effect);
@@ -81,7 +92,7 @@ impl BodyEffect for BodyRules {
         if document.is_none() && serde_json::from_slice::<IgnoredAny>(text).is_ok() {
             return Some(Effect::Unknown);
         }
-        let applies = |rule: &&Rule| rule.conditions.iter().all(|it| holds(it, text, document));
+        let applies = |rule: &&Rule| rule.conditions.iter().all(|it| it.holds(text, document));
         self.0.iter().find(applies).map(|rule| rule.effect)
     }
 }
@@ -91,16 +102,10 @@ impl Rule {
         let mut conditions = Vec::new();
         for (pointer, test) in value.as_table().filter(|it| !it.is_empty()).ok_or(EXPECTED)? {
             let pointer = pointer.get_ref();
-            let condition = Condition::parse(pointer, test.get_ref(), &[]);
-            let condition = condition.map_err(|error| format!("{pointer:?} {error}"))?;
-            if let Test::OneOf(texts) = &condition.test
-                && texts.iter().any(|it| it.literal().is_none())
-            {
-                return Err(format!("{pointer:?} cannot have a placeholder here"));
-            }
-            conditions.push(condition);
+            let condition = BodyCondition::parse(pointer, test.get_ref());
+            conditions.push(condition.map_err(|error| format!("{pointer:?} {error}"))?);
         }
-        if effect == Effect::Release && !conditions.iter().any(Condition::is_specific) {
+        if effect == Effect::Release && !conditions.iter().any(|it| it.condition.is_specific()) {
             return Err("a missing value does not prove that nothing was executed; test a value \
                         that the body has, or use \"unknown\""
                 .to_owned());
@@ -109,15 +114,46 @@ impl Rule {
     }
 
     fn published(&self) -> Value {
-        let entry = |Condition { pointer, test }: &Condition| {
-            let test = match test {
-                Test::OneOf(texts) => texts.iter().filter_map(|it| it.literal()).collect(),
-                Test::Exists(wanted) => json!({ "exists": wanted }),
-                Test::Empty(wanted) => json!({ "empty": wanted }),
-            };
-            (pointer.as_ref().map(ToString::to_string).unwrap_or_default(), test)
+        Value::Object(self.conditions.iter().map(BodyCondition::published).collect())
+    }
+}
+
+impl BodyCondition {
+    fn parse(pointer: &str, test: &DeValue<'_>) -> Result<Self, String> {
+        let negated = test.as_table().filter(|it| it.len() == 1).and_then(|_| test.get("not"));
+        let condition = Condition::parse(pointer, negated.map_or(test, |it| it.get_ref()), &[])?;
+        match &condition.test {
+            Test::OneOf(texts) if texts.iter().any(|it| it.literal().is_none()) => {
+                Err("cannot have a placeholder here".to_owned())
+            }
+            Test::Exists(_) | Test::Empty(_) if negated.is_some() => {
+                Err("needs a value or a list of values after \"not\"".to_owned())
+            }
+            _ => Ok(Self { condition, is_negated: negated.is_some() }),
+        }
+    }
+
+    fn holds(&self, text: &[u8], document: Option<&RawValue>) -> bool {
+        let is_met = holds(&self.condition, text, document);
+        if !self.is_negated {
+            return is_met;
+        }
+        let is_present = self.condition.pointer.as_ref().is_none_or(|pointer| {
+            let value = document.and_then(|document| raw_json::select(document, pointer));
+            value.is_some_and(|it| it.get() != "null")
+        });
+        is_present && !is_met
+    }
+
+    fn published(&self) -> (String, Value) {
+        let Condition { pointer, test } = &self.condition;
+        let test = match test {
+            Test::OneOf(texts) => texts.iter().filter_map(|it| it.literal()).collect(),
+            Test::Exists(wanted) => json!({ "exists": wanted }),
+            Test::Empty(wanted) => json!({ "empty": wanted }),
         };
-        Value::Object(self.conditions.iter().map(entry).collect())
+        let pointer = pointer.as_ref().map(ToString::to_string).unwrap_or_default();
+        (pointer, if self.is_negated { json!({ "not": test }) } else { test })
     }
 }
 

@@ -305,6 +305,27 @@ fn body_rules_decide_responses_that_declare_no_outcome() {
 }
 
 #[test]
+fn negated_body_rule_needs_a_value_that_is_not_listed() {
+    let [whole, member] =
+        ["''", "'/status'"].map(|pointer| format!("store.release.{pointer} = {{ not = 'ok' }}"));
+    for (settings, body, expected) in [
+        (&whole, "ok\n", Store),
+        (&whole, r#""ok""#, Store),
+        (&whole, "not ok", Release),
+        (&whole, "", Release),
+        (&member, r#"{"status": "ok"}"#, Store),
+        (&member, r#"{"status": null}"#, Store),
+        (&member, "{}", Store),
+        (&member, "done", Store),
+        (&member, r#"{"status": "later"}"#, Release),
+    ] {
+        assert_eq!(effect(&rules(settings, Application), (200, "", body)), expected, "{body}");
+    }
+    let terms = PublishedTerms::of(&policy(&whole), None).to_json();
+    assert_eq!(terms["operations"][0]["replay"]["store_by_body"]["release"][0][""]["not"][0], "ok");
+}
+
+#[test]
 fn invalid_body_rules_and_echoed_headers_are_explained() {
     for (settings, expected) in [
         ("store.release = 'fail'", "must be conditions"),
@@ -313,6 +334,7 @@ fn invalid_body_rules_and_echoed_headers_are_explained() {
         ("store.release = { status = 'RETRY' }", "JSON pointer"),
         ("store.release = { '/id' = '{key}' }", "placeholder"),
         ("store.release = { '/id' = { exists = false } }", "does not prove"),
+        ("store.release = { '/id' = { not = { exists = true } } }", "needs a value"),
         ("echo_headers = ['Set-Cookie']", "cannot be echoed"),
         ("echo_headers = ['Authorization']", "cannot be echoed"),
         ("echo_headers = ['Location']", "cannot be echoed"),

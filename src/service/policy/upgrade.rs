@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use cluster::SubmitError;
 use cluster::features::{
     BASELINE, ENVELOPES, FORMER_NAMINGS, LARGE_POLICIES, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7,
-    RELEASE_0_8, RELEASE_0_10, RELEASE_0_12, REST_ROUTES, SUPPORTED,
+    RELEASE_0_8, RELEASE_0_10, RELEASE_0_12, RELEASE_0_13, REST_ROUTES, SUPPORTED,
 };
 use cluster::meta::{INLINE_POLICY_BYTES_MAX, PolicyDocument};
 use futures_util::future::try_join_all;
@@ -151,6 +151,11 @@ fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + 
             "operation.store with a condition on the body",
             any(|it| it.body_rules.is_some()),
         ),
+        (
+            RELEASE_0_13,
+            "operation.store with \"not\"",
+            any(|it| it.body_rules.as_ref().is_some_and(|rules| rules.has_negation())),
+        ),
         (ENVELOPES, "operation.profile = \"json-rpc\"", any(|it| it.protocol == Protocol::JsonRpc)),
         (ENVELOPES, "a \"proto:\" field", any(OperationSettings::reads_protobuf)),
     ];
@@ -211,6 +216,15 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+
+    #[test]
+    fn only_a_negated_body_condition_waits_for_its_feature_version() {
+        for (test, waits) in [("'fail'", false), ("{ not = 'success' }", true)] {
+            let text = format!("defaults.store.release = {{ '' = {test} }}");
+            let (policy, _) = Policy::parse(Path::new("policy.toml"), &text).unwrap();
+            assert_eq!(newer_values(&policy).any(|(name, _)| name.contains("\"not\"")), waits);
+        }
+    }
 
     #[test]
     fn only_a_list_of_audiences_waits_for_its_feature_version() {

@@ -140,7 +140,7 @@ fn dapr_event_runs_until_its_handler_stops_asking_for_a_retry() {
             app.post(&[("content-type", "application/cloudevents+json")], &event.to_string()).await
         };
         let beyond_snapshot = "x".repeat(70_000);
-        for (status, note) in [("RETRY", ""), ("RETRY", &*beyond_snapshot), ("SUCCESS", "")] {
+        for (status, note) in [("FAILED", ""), ("RETRY", &*beyond_snapshot), ("SUCCESS", "")] {
             app.respond(200, &[], &json!({"status": status, "note": note}).to_string());
             assert_eq!(deliver("shop").await.json()["status"], status);
         }
@@ -154,12 +154,14 @@ fn dapr_event_runs_until_its_handler_stops_asking_for_a_retry() {
 #[test]
 fn alipay_notification_runs_until_it_succeeds() {
     with_recipe("/webhooks/alipay", async |app| {
-        for (text, seen) in [("fail\n", "fail\n"), ("success", "success"), ("fail", "success")] {
+        let failures = ["fail\n", "FAIL", "", "<h1>Error</h1>"].map(|text| (text, text));
+        for (text, seen) in [&failures[..], &[("success", "success"), ("fail", "success")]].concat()
+        {
             app.respond(200, &[], text);
             let form = format!("notify_id=1&subject=%B2%E2&sign={}", fresh_key());
             assert_eq!(app.post(&[FORM], &form).await.text(), seen);
         }
-        assert_eq!(app.runs(), 2);
+        assert_eq!(app.runs(), 5);
     });
 }
 
