@@ -90,6 +90,13 @@ pub(super) const RELEASED: &str = "The response releases the key although the re
     effect. Change its status, or the operation's \"store\" rules; `oncegate policy explain` \
     lists them.";
 
+pub(super) const PASSED_ON: &str = "The handler passes its provider's status on after an effect. \
+    A 401, 403 or 429 says that nothing ran, so the key is released, and a retry runs the handler \
+    again. Catch the provider's error, and answer 502.";
+
+pub(super) const GAVE_UP: &str = "The handler gives up when its provider denies this call, and \
+    leaves the request half done. Unless you intend that, let the error propagate as a 502.";
+
 pub(super) const RESPELLED: &str = "The API serves another spelling of the path, such as one \
     with a capital letter or another slash, and the policy takes that for another route. Give the \
     route an [[operation]] of its own, and list further paths in \"aliases\".";

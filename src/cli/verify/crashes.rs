@@ -1,5 +1,7 @@
 //! Runs the scenarios that stop a handler halfway: at its steps, at its calls, and by the clock.
 
+use http::StatusCode;
+
 use super::calls::Target;
 use super::report::{Line, Verdict};
 use super::scenarios::Session;
@@ -7,6 +9,10 @@ use super::trace::{CallFault, Kill, Point, Scenario, Step, Trace};
 use super::verdict::StepFacts;
 use super::{advice, counts, gaps};
 use crate::cli::CliError;
+
+/// The statuses with which an API says that it has not begun. So does a prompt 503.
+const DENIALS: [StatusCode; 3] =
+    [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN, StatusCode::TOO_MANY_REQUESTS];
 
 impl Session<'_> {
     /// `recovers` tells whether a request of unknown outcome goes on without an operator.
@@ -146,11 +152,36 @@ impl Session<'_> {
             }
             self.report.add(&at(CallFault::KillAfter).name(), line);
         }
-        for fault in [CallFault::Unavailable, CallFault::GatewayTimeout, CallFault::NoReply] {
+        self.refuse_call(target).await?;
+        for fault in [CallFault::GatewayTimeout, CallFault::NoReply] {
             if self.report_on(&at(fault)).await?.outwaited_fault {
                 let gap = gaps::timeout(&target.name, self.rig.args.withholding());
                 self.report.leave_untested(gap);
             }
+        }
+        Ok(())
+    }
+
+    /// Answers a call with each status that would release the key if the handler passed it on.
+    async fn refuse_call(&mut self, target: &Target) -> Result<(), CliError> {
+        let at = |fault| Scenario::Call(fault, target.clone());
+        let unavailable = self.report_on(&at(CallFault::Unavailable)).await?;
+        if !unavailable.is_faulted || self.clean.is_refused() {
+            return Ok(());
+        }
+
+        // Before its first effect, a handler may pass any of them on.
+        let follows_effect = counts::has_effect(&unavailable.at_crash, &self.clean.moved)
+            || self.clean.calls.refunds(&unavailable.calls) > 0;
+        if follows_effect {
+            for status in DENIALS {
+                self.report_on(&at(CallFault::Denied(status))).await?;
+            }
+        }
+        // Of these statuses, only a 503 can also follow the provider's own work.
+        let first = unavailable.first();
+        if first.status == 503 && first.is_finished() && !target.endpoint.method.is_safe() {
+            self.report_on(&at(CallFault::UnavailableAfter)).await?;
         }
         Ok(())
     }

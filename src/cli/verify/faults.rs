@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{Request, Response, StatusCode};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -115,13 +115,14 @@ impl Rig<'_> {
         }
 
         run.trace.is_faulted = outage.tries > 0;
+        run.trace.retries_denial = matches!(fault, CallFault::Denied(_));
         // A handler that has failed waits no longer, even if it has left its connection open.
         let has_failed = response.as_ref().is_none_or(|response| response.status().as_u16() >= 400);
         run.trace.outwaited_fault = outage.end(!has_failed).await;
 
         let next_second = sleep(CLOCK_TICK);
         self.end_attempt(run, response.as_ref()).await?;
-        if fault.kills() {
+        if fault.kills() || !fault.lets_provider_act() {
             run.trace.at_crash = self.counts.peek().await?;
         }
         if matches!(fault, CallFault::KillAfter | CallFault::GatewayTimeout) {
@@ -154,12 +155,15 @@ impl Outage {
         if self.tries > TRIES_MAX || began.elapsed() > self.withholding * 2 {
             return call.pass();
         }
-        if !matches!(self.fault, CallFault::KillBefore | CallFault::Unavailable) {
+        if self.fault.lets_provider_act() {
             call.forward().await;
         }
         match self.fault {
             CallFault::KillBefore | CallFault::KillAfter => application.kill(),
-            CallFault::Unavailable => call.exchange.respond(error(StatusCode::SERVICE_UNAVAILABLE)),
+            CallFault::Unavailable | CallFault::UnavailableAfter => {
+                call.exchange.respond(error(StatusCode::SERVICE_UNAVAILABLE));
+            }
+            CallFault::Denied(status) => call.exchange.respond(error(status)),
             CallFault::GatewayTimeout => call.exchange.respond(error(StatusCode::GATEWAY_TIMEOUT)),
             CallFault::NoReply => {
                 let deadline = began + self.withholding;
@@ -186,6 +190,10 @@ impl Outage {
 /// The body is JSON, so that a handler gets as far as its own treatment of errors.
 fn error(status: StatusCode) -> Option<Response<Bytes>> {
     let body = r#"{"error":{"type":"api_error","message":"oncegate verify injected this fault"}}"#;
-    let response = Response::builder().status(status).header(CONTENT_TYPE, "application/json");
+    let mut response = Response::builder().status(status).header(CONTENT_TYPE, "application/json");
+    // A handler that passes this header on releases even a money route's key.
+    if status == StatusCode::TOO_MANY_REQUESTS {
+        response = response.header(RETRY_AFTER, 0);
+    }
     response.body(Bytes::from_static(body.as_bytes())).ok()
 }

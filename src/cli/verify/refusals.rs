@@ -105,7 +105,7 @@ impl Baseline {
     }
 
     /// Whether an effect of a clean request has happened too often.
-    fn is_repeated(&self, trace: &Trace) -> bool {
+    pub(super) fn is_repeated(&self, trace: &Trace) -> bool {
         let excess = counts::excess(&trace.moved, &self.moved);
         excess.iter().zip(&self.moved).any(|(excess, clean)| *excess > 0 && *clean != 0)
     }

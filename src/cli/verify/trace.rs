@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::header::{LOCATION, SET_COOKIE};
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, Request, Response, StatusCode};
 use protocol::internal::journal::{has_flag, parameter, word};
 use serde::Deserialize;
 
@@ -39,6 +39,10 @@ pub(super) enum CallFault {
     KillAfter,
     /// The application gets 503, and the provider gets nothing.
     Unavailable,
+    /// The application gets 401, 403 or 429, and the provider gets nothing.
+    Denied(StatusCode),
+    /// The provider acts, and the application gets 503.
+    UnavailableAfter,
     /// The provider acts, and the application gets 504.
     GatewayTimeout,
     /// The provider acts, and the application gets nothing.
@@ -50,14 +54,21 @@ impl CallFault {
         matches!(self, Self::KillBefore | Self::KillAfter)
     }
 
-    fn name(self) -> &'static str {
-        match self {
+    /// Whether the provider gets the call.
+    pub(super) fn lets_provider_act(self) -> bool {
+        !matches!(self, Self::KillBefore | Self::Unavailable | Self::Denied(_))
+    }
+
+    fn name(self) -> String {
+        String::from(match self {
             Self::KillBefore => "kill before",
             Self::KillAfter => "kill after",
             Self::Unavailable => "503 from",
+            Self::Denied(status) => return format!("{} from", status.as_u16()),
+            Self::UnavailableAfter => "503 after",
             Self::GatewayTimeout => "504 from",
             Self::NoReply => "no reply to",
-        }
+        })
     }
 }
 
@@ -137,6 +148,10 @@ impl Scenario {
         matches!(self, Self::Call(..) | Self::Kill(_))
     }
 
+    pub(super) fn denies_call(&self) -> bool {
+        matches!(self, Self::Call(CallFault::Denied(_), _))
+    }
+
     pub(super) fn kills(&self) -> bool {
         match self {
             Self::Call(fault, _) => fault.kills(),
@@ -159,10 +174,12 @@ pub(super) struct Trace {
     pub(super) is_found: bool,
     pub(super) is_released: bool,
     pub(super) moved: Vec<Amount>,
-    /// How far the counts had moved at a crash before or after a step or a call.
+    /// How far the counts had moved at a crash around a step or a call, or after a refused call.
     pub(super) at_crash: Vec<Amount>,
     /// Whether the handler came to the scenario's interruption, kill or failing call.
     pub(super) is_faulted: bool,
+    /// Whether the client also retries after a 401 or 403, as it would with a new token.
+    pub(super) retries_denial: bool,
     /// Whether the application waited for a reply for longer than that could be withheld.
     pub(super) outwaited_fault: bool,
     /// What the providers have received.

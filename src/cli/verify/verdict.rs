@@ -81,6 +81,9 @@ impl Baseline {
     pub(super) fn compare(&self, scenario: &Scenario, trace: &Trace) -> Line {
         let mut line =
             self.unchecked(scenario, trace).unwrap_or_else(|| self.verdict(scenario, trace));
+        if scenario.denies_call() && trace.is_faulted {
+            line = self.judge_denial(line, trace);
+        }
         if line.failed && line.detail.is_none() && trace.moved != self.moved {
             let expected = counts::text(&self.moved);
             line = line
@@ -98,7 +101,7 @@ impl Baseline {
         let Some(repetition) = self.calls.repetition(&trace.calls) else { return line };
         // Steps locate a cause better than calls do.
         let is_better_advice = match line.failed {
-            true => repetition.is_mistake && scenario.is_real_fault(),
+            true => repetition.is_mistake && scenario.is_real_fault() && !scenario.denies_call(),
             false => repetition.is_mistake || line.advice.is_none(),
         };
         if is_better_advice {
@@ -116,7 +119,8 @@ impl Baseline {
         let differs = trace.moved != self.moved;
         let is_disturbed = trace.is_faulted || trace.lacks_journal();
         let is_unusual = !is_disturbed && first.status != self.attempt.status;
-        if last.status == 429 || (is_unusual && (differs || last.status != self.attempt.status)) {
+        let is_limited = last.status == 429 && !(scenario.denies_call() && trace.is_faulted);
+        if is_limited || (is_unusual && (differs || last.status != self.attempt.status)) {
             let answer = if is_unusual { first } else { last }.describe();
             return Some(line.detail(format!("the API answered {answer}")).fail(advice::REFUSED));
         }

@@ -1,5 +1,7 @@
 //! `oncegate verify` against handlers without a journal. `sdk/tests` covers those with one.
 
+mod denials;
+
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
