@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the form recipes of docs/guides/recipes.md with real Next.js, Laravel and Rails in Chromium.
+# Tests the form recipes of docs/guides/recipes.md with real Next.js, Laravel, Rails and Turbo in Chromium.
 # It is not part of CI. Needs Node.js, ip, permission to create user namespaces, and Debian's
 # chromium, php-cli, php-laravel-framework, ruby-railties and puma.
 #

@@ -21,6 +21,8 @@ pub(crate) enum Audience {
     Program,
     /// An HTML page.
     Person,
+    /// The same page, for a form that Turbo has sent. Reloading does not send that form again.
+    Turbo,
 }
 
 impl Audience {
@@ -29,11 +31,14 @@ impl Audience {
     /// Browsers omit `Sec-Fetch-Mode` without TLS. `Accept: text/html` alone is not enough then,
     /// because it is also the default of Java's HTTP client.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
+        let accept = headers.get(ACCEPT).and_then(|it| it.to_str().ok()).unwrap_or_default();
+        // Turbo submits with `fetch`, and shows nothing of a response that is not HTML.
+        if accept.contains("text/vnd.turbo-stream.html") {
+            return Self::Turbo;
+        }
         let is_navigation = match headers.get(&FETCH_MODE) {
             Some(mode) => mode == "navigate",
             None => {
-                let accept =
-                    headers.get(ACCEPT).and_then(|it| it.to_str().ok()).unwrap_or_default();
                 accept.starts_with("text/html")
                     && (accept.contains("application/xhtml+xml")
                         || headers.contains_key(UPGRADE_INSECURE_REQUESTS))
@@ -44,11 +49,12 @@ impl Audience {
 
     /// Replaces the body of a problem that this process rendered. Other responses are unchanged.
     pub(crate) fn adapt(self, mut response: Response) -> Response {
-        let (Self::Person, Some(&code)) = (self, response.extensions().get::<Code>()) else {
+        let (Self::Person | Self::Turbo, Some(&code)) = (self, response.extensions().get::<Code>())
+        else {
             return response;
         };
         let executed = read_problem_header(response.headers()).map_or(code.executed(), |it| it.1);
-        let (title, advice) = wording(code, executed);
+        let (title, advice) = wording(self, code, executed);
         let page = TEMPLATE
             .replace("{title}", title)
             .replace("{advice}", advice)
@@ -73,8 +79,12 @@ impl Audience {
 }
 
 /// The title and the advice. Reloading is suggested only where it cannot repeat an execution.
-fn wording(code: Code, executed: Executed) -> (&'static str, &'static str) {
+fn wording(audience: Audience, code: Code, executed: Executed) -> (&'static str, &'static str) {
     match (code, executed) {
+        (Code::KeyInProgress | Code::OutcomePending, _) if audience == Audience::Turbo => (
+            "Your request is still being processed",
+            "Wait a few seconds, then check its result before you fill in a new form.",
+        ),
         (Code::KeyInProgress | Code::OutcomePending, _) => (
             "Your request is still being processed",
             "Wait a few seconds, then reload this page to see the result. If your browser asks to \
@@ -131,9 +141,11 @@ mod tests {
     #[test]
     fn only_navigations_get_a_page() {
         let browser = ("accept", "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8");
+        let turbo = ("accept", "text/vnd.turbo-stream.html, text/html, application/xhtml+xml");
         for (lines, audience) in [
             (&[("sec-fetch-mode", "navigate")][..], Audience::Person),
             (&[browser], Audience::Person),
+            (&[turbo, ("sec-fetch-mode", "cors")], Audience::Turbo),
             (&[("accept", "text/html"), ("upgrade-insecure-requests", "1")], Audience::Person),
             (&[browser, ("sec-fetch-mode", "cors")], Audience::Program),
             (&[("accept", "text/html, image/gif, image/jpeg, */*; q=.2")], Audience::Program),
@@ -152,6 +164,14 @@ mod tests {
             assert!(page.contains(code.name()) && !page.contains("<detail>"), "{page}");
             assert!(!page.contains("try again"), "{page}");
         }
+    }
+
+    #[tokio::test]
+    async fn turbo_gets_html_that_does_not_suggest_a_reload_while_the_request_runs() {
+        let response = Audience::Turbo.adapt(Problem::new(Code::KeyInProgress, "").into_response());
+        assert_eq!(response.headers()[CONTENT_TYPE], "text/html; charset=utf-8");
+        let page = response.into_body().collect().await.unwrap().to_bytes();
+        assert!(!String::from_utf8_lossy(&page).contains("reload"));
     }
 
     #[tokio::test]

@@ -130,8 +130,17 @@ async function assertRefusedWithNewerCookie(page, request) {
 test("Next.js", async (t) => {
   const command = "next start --hostname 127.0.0.1 --port 3000";
   const app = { directory: "nextjs", form: "app/page.jsx", language: "jsx", command };
-  const { duplicate } = await checkRecipe(t, app);
+  const { page, ledger, duplicate } = await checkRecipe(t, app);
   assert(duplicate.headers()["next-action"], "React sent the form");
+
+  await page.goto(GATEWAY, { waitUntil: "networkidle" });
+  const key = () => page.locator("[name=idempotency_key]").inputValue();
+  for (const effects of [1, 2]) {
+    const used = await key();
+    await submit(page, "stay");
+    await until(async () => (await key()) !== used);
+    assert.equal(ledger.effects, effects, "each entry of a form that stays executes");
+  }
 });
 
 test("Laravel", async (t) => {
@@ -153,4 +162,31 @@ test("Rails", async (t) => {
   assert.equal(await submit(page, ""), 422);
   await page.waitForURL("**/reservations");
   assert.deepEqual([await submit(page, "7"), ledger.effects], [303, 1]);
+  await page.waitForURL("**/done");
+  await checkTurbo(page, ledger);
 });
+
+/** @type {(page: Page, ledger: Ledger) => Promise<void>} */
+async function checkTurbo(page, ledger) {
+  await page.goto(`${GATEWAY}/turbo`);
+  await page.addScriptTag({ path: require.resolve("@hotwired/turbo") });
+  await page.addScriptTag({ content: block("Rails", "js") });
+  const key = () => page.locator("[name=idempotency_key]").inputValue();
+  ledger.effects = 0;
+
+  // Equal entries, a validation error and its correction.
+  for (const [index, seat] of ["7", "7", "", "8"].entries()) {
+    assert.equal(await submit(page, seat), seat ? 200 : 422);
+    await page.getByRole("listitem").nth(index).waitFor();
+  }
+  assert.equal(ledger.effects, 3, "each entry executes");
+
+  const unresolved = await key();
+  await page.route("**/reservations", (route) => route.abort(), { times: 1 });
+  await Promise.all([page.waitForEvent("requestfailed"), page.getByRole("button").click()]);
+  assert.equal(await submit(page, "crash"), 504);
+  await page.getByRole("alert").waitFor();
+  assert.equal(await submit(page, "crash"), 409);
+  await page.getByRole("alert").getByText("For support: 409").waitFor();
+  assert.deepEqual([await key(), ledger.effects], [unresolved, 4]);
+}

@@ -1,3 +1,4 @@
+import { revalidatePath } from "next/cache";
 import { redirect } from "next/navigation";
 
 export const dynamic = "force-dynamic";
@@ -6,7 +7,8 @@ export const dynamic = "force-dynamic";
 async function book(form) {
   "use server";
   await fetch(process.env.EFFECT_URL, { method: "POST", body: form.get("seat") });
-  redirect("/done");
+  if (form.get("seat") === "stay") revalidatePath("/");
+  else redirect("/done");
 }
 
 export default function Form() {
