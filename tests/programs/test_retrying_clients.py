@@ -110,8 +110,9 @@ def test_client_that_loses_its_response_gets_the_replay(
     env |= {"AWS_EC2_METADATA_DISABLED": "true", "PYTHONDONTWRITEBYTECODE": "1"}
     earlier = api.executions.total()
 
+    words = command(client, origin, headers)
     result = subprocess.run(
-        command(client, origin, headers), env=env, capture_output=True, text=True, timeout=TIMEOUT
+        words, check=False, env=env, capture_output=True, text=True, timeout=TIMEOUT
     )
 
     assert balancer.exchanges, result.stderr
