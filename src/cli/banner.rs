@@ -7,9 +7,9 @@ use std::path::Path;
 use http::Uri;
 
 /// What the built-in policy means for an API with many customers.
-const MIXED_CREDENTIALS: &str = "\n\
-    Without --policy, each token has its own keys. Two customers can both send order-1001, but a\n\
-    retry with a refreshed token executes again, and customers with cookies share their keys.\n\
+const ROTATING_CREDENTIALS: &str = "\n\
+    Without --policy, keys must be unique across customers, as UUIDs are. A retry with another\n\
+    token or cookie gets 422, and does not execute.\n\
     To write a policy that fits your callers, run `oncegate policy init`.\n";
 
 const ADVICE: &str = "\n\
@@ -63,7 +63,7 @@ fn text(banner: &Banner<'_>, key: &str) -> String {
         text += &format!("  admin       the token is in {}\n", file.display());
     }
     if !banner.own_policy && !banner.sample {
-        text += MIXED_CREDENTIALS;
+        text += ROTATING_CREDENTIALS;
     }
     if !banner.sample {
         text += ADVICE;

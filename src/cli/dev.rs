@@ -251,9 +251,11 @@ async fn apply_changed(
     let metadata = latest_metadata(&backend, Instant::now() + READY_TIMEOUT).await;
     let metadata = metadata.map_err(|error| CliError::Message(error.to_string()))?;
     let active = metadata.policy.as_ref().map(|it| &it.text);
-    // The built-in text of 0.2.0 differs, which is no reason to overwrite an applied policy.
-    let released = text.replace(PASSTHROUGH, &PASSTHROUGH.replace("\"mixed\"", "\"stable\""));
-    if previous == Some(released) && active != previous.as_ref() {
+    // The built-in text of earlier releases differs, which is no reason to overwrite an applied
+    // policy.
+    let released = ["stable", "mixed"]
+        .map(|mode| text.replace(PASSTHROUGH, &PASSTHROUGH.replace("rotating", mode)));
+    if previous.as_ref().is_some_and(|it| released.contains(it)) && active != previous.as_ref() {
         return fs::write(&last, text).map_err(failed_to("save the policy"));
     }
     // These nodes have no zones, and a production policy should still run here.

@@ -40,11 +40,6 @@ const UNDECLARED: &str = "\
 # such as \"header:X-API-Key\" or \"cookie:session\".
 ";
 
-const STABLE: &str = "\
-# DECIDE: use \"rotating\" if a credential can change between a request and its retry.
-credentials = \"stable\"
-";
-
 const ROTATING: &str = "\
 # DECIDE: a retry with a refreshed credential is refused, and never executes again. Keys must be
 # unique across users. Use \"stable\" if the credentials are API keys that do not change.
@@ -197,7 +192,7 @@ fn passthrough(security: &Security) -> String {
     let mut text = String::from(if security.is_declared { "" } else { UNDECLARED });
     text.extend(security.warnings().map(|it| comment(&format!("DECIDE: {it}."))));
     text += &format!("from = {}\n", list(security.sources()));
-    text += if security.is_stable() { STABLE } else { ROTATING };
+    text += ROTATING;
     text + if security.has_tokens { TOKENS } else { "" }
 }
 

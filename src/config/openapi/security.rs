@@ -27,7 +27,6 @@ pub(super) struct Security {
     sources: BTreeSet<String>,
     /// Whether a security scheme names one of them.
     pub(super) is_declared: bool,
-    may_rotate: bool,
     /// Parameters that may be credentials. One that is none, such as the time of a sign-in, would
     /// make a retry look like another caller, so they are only suggested.
     guesses: BTreeSet<String>,
@@ -44,20 +43,13 @@ impl Security {
         let text = |field: &str| scheme[field].as_str().unwrap_or_default().trim();
         let word = |field: &str| text(field).to_ascii_lowercase();
         let (kind, place) = (word("type"), word("in"));
-        let (source, is_stable) = match (&*kind, &*place) {
-            ("http", _) => (AUTHORIZATION.to_owned(), word("scheme") == "basic"),
-            ("basic", _) => (AUTHORIZATION.to_owned(), true),
-            ("oauth2" | "openidconnect", _) => (AUTHORIZATION.to_owned(), false),
-            // Documents also declare tokens in this way, so only a name like "Api-Key" is stable.
-            ("apikey", place @ ("header" | "cookie")) => {
-                let is_key = word("name").ends_with("key") && !word("name").contains("session");
-                (format!("{place}:{}", text("name")), place == "header" && is_key)
-            }
+        let source = match (&*kind, &*place) {
+            ("http" | "basic" | "oauth2" | "openidconnect", _) => AUTHORIZATION.to_owned(),
+            ("apikey", place @ ("header" | "cookie")) => format!("{place}:{}", text("name")),
             _ => return self.unreadable.push(name.to_owned()),
         };
         self.has_tokens |=
             matches!(&*kind, "oauth2" | "openidconnect") || word("bearerFormat") == "jwt";
-        self.may_rotate |= !is_stable;
         self.is_declared = true;
         self.sources.insert(source);
     }
@@ -101,7 +93,7 @@ impl Security {
         let guesses = self.guesses.iter().map(|source| {
             format!(
                 "no security scheme declares \"{source}\"; if it identifies a user, add it to \
-                 \"from\", and choose \"credentials\" by whether it can change before a retry"
+                 \"from\""
             )
         });
         schemes.chain(guesses)
@@ -111,12 +103,6 @@ impl Security {
     pub(super) fn sources(&self) -> BTreeSet<&str> {
         let default = (!self.is_declared).then_some(AUTHORIZATION);
         self.sources.iter().map(String::as_str).chain(default).collect()
-    }
-
-    /// Whether every retry has the same credential. In doubt it does not, because a stable
-    /// credential that changes would execute the request again.
-    pub(super) fn is_stable(&self) -> bool {
-        self.is_declared && !self.may_rotate
     }
 }
 

@@ -68,22 +68,21 @@ fn policy_has_the_routes_and_keys_of_the_document() {
 }
 
 #[test]
-fn only_api_keys_and_passwords_are_stable() {
+fn each_scheme_names_its_header_or_cookie() {
     let key = |place, name| json!({ "type": "apiKey", "in": place, "name": name });
-    for (scheme, source, is_stable) in [
-        (key("header", "Api-Key"), "header:Api-Key", true),
-        (json!({ "type": "http", "scheme": "Basic" }), "header:Authorization", true),
-        (json!({ "type": "http", "scheme": "bearer" }), "header:Authorization", false),
-        (json!({ "type": "oauth2" }), "header:Authorization", false),
-        (key("header", "X-Auth-Token"), "header:X-Auth-Token", false),
-        (json!({ "type": "ApiKey ", "in": "Header", "name": "Key" }), "header:Key", true),
-        (key("cookie", "key"), "cookie:key", false),
-        (key("query", "key"), "header:Authorization", false),
+    for (scheme, source) in [
+        (key("header", "Api-Key"), "header:Api-Key"),
+        (json!({ "type": "http", "scheme": "Basic" }), "header:Authorization"),
+        (json!({ "type": "http", "scheme": "bearer" }), "header:Authorization"),
+        (json!({ "type": "oauth2" }), "header:Authorization"),
+        (key("header", "X-Auth-Token"), "header:X-Auth-Token"),
+        (json!({ "type": "ApiKey ", "in": "Header", "name": "Key" }), "header:Key"),
+        (key("cookie", "key"), "cookie:key"),
+        (key("query", "key"), "header:Authorization"),
     ] {
         let mut security = Security::default();
         security.add_scheme("a", &scheme);
         assert!(security.sources().contains(source), "{scheme}");
-        assert_eq!(security.is_stable(), is_stable, "{scheme}");
     }
 }
 
@@ -210,7 +209,10 @@ fn check_finds_mistyped_and_unprotected_routes() {
     for (policy, expected) in [
         (listing("/v1/chargs']"), "policy.toml:3:1: error[unknown-route]"),
         (listing("/charges']"), "did you mean \"POST /v1/charges\"?"),
-        (listing("/v1/charges']"), "add \"X-Idempotency-Key\" to \"headers\""),
+        (
+            listing("/v1/charges']\nheaders = ['Idempotency-Key']"),
+            "add \"X-Idempotency-Key\" to \"headers\"",
+        ),
         (listing("/v2/payouts']"), "add \"json:/idempotency_key\" to \"key_from\""),
         (listing("/v1/charges']\nprotect = false"), "warning[unprotected-route]"),
         ("protect = 'listed'".to_owned(), "no operation matches it"),

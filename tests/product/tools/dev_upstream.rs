@@ -55,7 +55,7 @@ fn dev_prints_the_block_of_each_route_once() {
         let printed = || fs::read_to_string(folder.path().join("stderr")).unwrap();
 
         for path in ["/first", "/second"] {
-            let headers = [("x-idempotency-key", "k")];
+            let headers = [("idempotency-token", "k")];
             send(dev.gateway, http::Method::POST, path, &headers, "").await.unwrap();
             let row = format!("! POST {path}");
             until("the route has its block", async || printed().contains(&row)).await;
@@ -67,34 +67,36 @@ fn dev_prints_the_block_of_each_route_once() {
 }
 
 #[test]
-fn changed_cookie_never_executes_again() {
+fn changed_credential_never_executes_again() {
     run(async {
         let (upstream, folder) = (Upstream::start().await, tempfile::tempdir().unwrap());
         let dev = Dev::start(folder.path(), &upstream, &[]);
         assert_eq!(post(dev.gateway, "/token", &[ALICE]).await.status, 201);
-        for cookie in [OLD_COOKIE, NEW_COOKIE] {
-            assert!(post(dev.gateway, "/token", &[ALICE, cookie]).await.is_replay());
+        for retry in [&[("authorization", "Bearer refreshed")][..], &[ALICE, NEW_COOKIE]] {
+            assert_eq!(post(dev.gateway, "/token", retry).await.code(), "key-reused");
         }
+        assert!(post(dev.gateway, "/token", &[ALICE]).await.is_replay());
 
         assert_eq!(post(dev.gateway, "/session", &[OLD_COOKIE]).await.status, 201);
         let retry = post(dev.gateway, "/session", &[NEW_COOKIE]).await;
         assert_eq!((&*retry.code(), &retry.json()["executed"]), ("key-reused", &"unknown".into()));
         assert!(post(dev.gateway, "/session", &[OLD_COOKIE]).await.is_replay());
         assert_eq!(upstream.executions("k"), 2);
-
-        let other =
-            post(dev.gateway, "/token", &[("authorization", "Bearer bob"), OLD_COOKIE]).await;
-        assert_eq!((other.status.as_u16(), other.is_replay()), (201, false));
     });
 }
 
 #[test]
-fn keys_of_stable_cookies_replay_after_an_upgrade() {
+fn keys_of_earlier_built_in_policies_replay_after_an_upgrade() {
+    replay_after_upgrade_from("stable");
+    replay_after_upgrade_from("mixed");
+}
+
+/// Release 0.2.0 has the `mode` "stable", and 0.12.0 has "mixed".
+fn replay_after_upgrade_from(mode: &str) {
     run(async {
         let (upstream, folder) = (Upstream::start().await, tempfile::tempdir().unwrap());
-        // The built-in policy of release 0.2.0.
         let released = include_str!("../../../src/cli/dev/dev.toml").to_owned()
-            + &include_str!("../../../src/cli/dev/passthrough.toml").replace("mixed", "stable");
+            + &include_str!("../../../src/cli/dev/passthrough.toml").replace("rotating", mode);
         fs::write(folder.path().join("released.toml"), released).unwrap();
         let starts: [&[&str]; 3] = [&["--policy=released.toml"], &[], &[]];
         for arguments in starts {
