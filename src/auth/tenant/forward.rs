@@ -198,7 +198,9 @@ impl Forwarder {
         self.report(&verdict);
 
         let identity = verdict.into_result()?;
-        self.approved.insert(key, (identity.clone(), now + self.settings.cache));
+        if !self.settings.cache.is_zero() {
+            self.approved.insert(key, (identity.clone(), now + self.settings.cache));
+        }
         Ok(identity)
     }
 

@@ -65,7 +65,7 @@ pub(super) fn forward(section: &Section<'_>) -> Option<ForwardAuth> {
         tenant: tenant?,
         caller: caller?,
         has_caller_list: section.is_list("caller"),
-        cache: section.effective("cache", cache, Millis::from_secs(5))?.value.to_std(),
+        cache: section.effective("cache", cache, Millis::new(0))?.value.to_std(),
         timeout: section.effective("timeout", timeout, Millis::from_secs(2))?.value.to_std(),
     })
 }
