@@ -22,6 +22,7 @@ use ring::digest::SHA256;
 
 pub(crate) use cookie_pieces::may_hold_credential;
 pub(crate) use credentials::{Credentials, cookies, unnamed_pieces};
+pub(crate) use delegated::has_long_token;
 pub(crate) use forward::AuthUpstream;
 use forward::Forwarder;
 use jwt::{Bearer, TokenVerifier};
@@ -52,9 +53,6 @@ mod trusted_header;
 
 /// Maximum API key length. Longer values are not hashed.
 const KEY_BYTES_MAX: usize = 512;
-
-/// The longest token that is verified under a policy with passthrough or forward auth.
-const SHORT_TOKEN_BYTES_MAX: usize = 8 * 1024;
 
 /// The policy's tenants and their credentials.
 ///
@@ -293,7 +291,7 @@ impl Tenants {
         }
         let Some(secret) = self.secret(headers) else { return Ok(None) };
         match api_key(&secret) {
-            None if self.delegates_long_token(&secret) => Ok(None),
+            None if self.delegates_long_token(headers) => Ok(None),
             None if headers.contains_key(AUTHORIZATION) => self.token(&secret, now).await,
             caller => Ok(caller),
         }
@@ -305,7 +303,7 @@ impl Tenants {
             let key = single_header(headers, self.shared.options.api_key_header())?;
             return Some(key.as_bytes().into());
         }
-        basic_user(headers).map(Cow::Owned).or_else(|| bearer(headers).ok().map(Cow::Borrowed))
+        basic_user(headers).map(Cow::Owned).or_else(|| any_bearer(headers).ok().map(Cow::Borrowed))
     }
 
     /// Refuses a gateway request that no method has recognized.
@@ -313,10 +311,9 @@ impl Tenants {
         if !self.shared.options.delegates() {
             return self.unknown_credential(headers);
         }
-        let has_long_token = bearer(headers).is_ok_and(|it| self.delegates_long_token(it));
-        let detail = if has_long_token && self.shared.tokens.is_some() {
-            "a token of over 8 KiB is left to passthrough or forward auth, and the idempotency \
-             policy does not list its header there"
+        let detail = if self.delegates_long_token(headers) && self.shared.tokens.is_some() {
+            "a token of over 8 KiB is not verified until the idempotency cluster's upgrade is \
+             complete"
         } else {
             "the request has no credential that the idempotency policy lists"
         };
@@ -370,6 +367,9 @@ impl Tenants {
     /// Verifies `secret` if it is a JWT that is not left to the API.
     async fn token(&self, secret: &[u8], now: Timestamp) -> Result<Option<Credential>, Problem> {
         let Some((tokens, token)) = self.own_token(secret) else { return Ok(None) };
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(unauthenticated("the token is too long"));
+        }
         let is_former = self.shared.is_former;
         let verified = tokens.verify(token, now).await;
         let Bearer { tenant, subject } = verified.map_err(|error| match error {
@@ -480,14 +480,24 @@ fn basic_user(headers: &HeaderMap) -> Option<Vec<u8>> {
     let mut lines = headers.get_all(AUTHORIZATION).iter();
     let (Some(line), None) = (lines.next(), lines.next()) else { return None };
     let (scheme, rest) = line.as_bytes().split_at_checked("Basic ".len())?;
-    let is_read = scheme.eq_ignore_ascii_case(b"Basic ") && rest.len() <= SHORT_TOKEN_BYTES_MAX;
-    let mut user = is_read.then(|| BASE64.decode(rest.trim_ascii()).ok()).flatten()?;
+    let is_basic = scheme.eq_ignore_ascii_case(b"Basic ");
+    let mut user = is_basic.then(|| BASE64.decode(rest.trim_ascii()).ok()).flatten()?;
     // Keys contain no colon, so the separator must be the last byte.
     (user.pop() == Some(b':') && !user.is_empty() && !user.contains(&b':')).then_some(user)
 }
 
 /// Extracts the secret from a single `Authorization: Bearer` header.
 pub(super) fn bearer(headers: &HeaderMap) -> Result<&[u8], Problem> {
+    let secret = any_bearer(headers)?;
+    if secret.len() > TOKEN_BYTES_MAX {
+        return Err(unauthenticated("the credential is too long"));
+    }
+    Ok(secret)
+}
+
+/// Like [`bearer`], for any length. A token that is too long must be refused, and not taken for a
+/// credential of the next method.
+fn any_bearer(headers: &HeaderMap) -> Result<&[u8], Problem> {
     let mut lines = headers.get_all(AUTHORIZATION).iter();
     let Some(line) = lines.next() else {
         return Err(unauthenticated("no Authorization header"));
@@ -500,8 +510,8 @@ pub(super) fn bearer(headers: &HeaderMap) -> Result<&[u8], Problem> {
         return Err(unauthenticated("the Authorization header must have the form: Bearer KEY"));
     }
     let key = rest.trim_ascii();
-    if key.is_empty() || key.len() > TOKEN_BYTES_MAX {
-        return Err(unauthenticated("the credential is empty or too long"));
+    if key.is_empty() {
+        return Err(unauthenticated("the credential is empty"));
     }
     Ok(key)
 }

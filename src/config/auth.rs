@@ -115,6 +115,7 @@ pub(super) fn read(policy: &Section<'_>, keys: &mut Keys) -> Option<(AuthSetting
             forward: forward?,
             api_key_header,
             rejects_unlisted: rejects.is_some_and(|rejects| rejects.value),
+            skips_long_tokens: false,
         };
         Some((AuthSettings { jwt, trusted_header }, options))
     });

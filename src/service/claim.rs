@@ -15,6 +15,7 @@ use super::claim_input::{ClaimContent, ClaimInput};
 use super::details::{Details, NewDetails, Origin, UpstreamKey, own_gateway};
 use super::journal::Proof;
 use super::naming::{ForwardedKey, NamedRecord};
+use crate::auth::tenant::has_long_token;
 use crate::auth::tenant::{Identity, requires_match, shares_with_unverified};
 use crate::config::{Policy, RouteMatch};
 use crate::problem::{Code, Problem};
@@ -101,7 +102,7 @@ impl<'a> ClaimBuilder<'a> {
         content: ClaimContent,
     ) -> Result<PreparedClaim, Problem> {
         let name = self.record.name.clone();
-        let had_other_name = self.had_other_name(store);
+        let had_other_name = self.had_other_name(store, &content);
         let details = store.stores_details().then(|| self.details(&content, &name, store));
         let input = ClaimInput::new(content, || OutlineKey::new(&store.outline_secret(), &name));
         let is_indexed = !self.route.settings.references.is_empty() && store.stores_annex();
@@ -137,9 +138,9 @@ impl<'a> ClaimBuilder<'a> {
         Ok(prepared)
     }
 
-    /// Whether a lost cluster may have named the request after its spelling, and so sent it with
-    /// another key and without a journal.
-    fn had_other_name(&self, store: &Store) -> bool {
+    /// Whether a lost cluster may have named the request after its spelling or its long token, and
+    /// so sent it with another key and without a journal.
+    fn had_other_name(&self, store: &Store, content: &ClaimContent) -> bool {
         let RouteMatch { settings, listed, path, is_respelled, .. } = self.route;
         // The first attempt may have had any spelling that the backup shows in use.
         let was_respelled =
@@ -150,6 +151,12 @@ impl<'a> ClaimBuilder<'a> {
 
         let restored_in = store.with_quarantine(|quarantine, _| quarantine.epoch);
         let is_since_restore = |boundary: Option<Fence>| boundary.map(Fence::epoch) >= restored_in;
+        if is_since_restore(self.policy.former.long_tokens_at)
+            && self.policy.has_tokens_beside_delegate()
+            && matches!(content, ClaimContent::Request(request) if has_long_token(&request.headers))
+        {
+            return true;
+        }
         if is_since_restore(self.policy.former.merged_at) {
             return *is_respelled
                 || (!listed && path.is_some() && settings.is_key_scoped)
@@ -177,7 +184,7 @@ impl<'a> ClaimBuilder<'a> {
         });
         // A lookup by that key would miss the lost cluster's request.
         let is_misleading = |key: &UpstreamKey<'_>| {
-            matches!(key, UpstreamKey::Scoped) && self.had_other_name(store)
+            matches!(key, UpstreamKey::Scoped) && self.had_other_name(store, content)
         };
         let upstream_key = upstream_key.filter(|key| !is_misleading(key));
         let protocol = self.route.settings.protocol;

@@ -9,6 +9,7 @@ mod call;
 mod caller;
 mod candidates;
 mod framework;
+mod guest;
 mod import;
 pub(crate) mod key;
 mod readings;
@@ -67,8 +68,16 @@ impl Search<'_> {
     /// # Errors
     ///
     /// If the active policy rejects the request and it has no former record, or if a former name
-    /// cannot be computed or looked up.
+    /// cannot be computed or looked up. Also if the caller may have used the key as a guest.
     pub(crate) async fn locate(&self, subject: Subject) -> Result<Located, Problem> {
+        let located = self.locate_own(subject).await?;
+        if let Some(guest) = self.guest_without_cookie(&located) {
+            Box::pin(self.refuse_key_of(&guest, &located)).await?;
+        }
+        Ok(located)
+    }
+
+    async fn locate_own(&self, subject: Subject) -> Result<Located, Problem> {
         let route = route(self.policy, &subject, self.is_admin());
         let caller = match route {
             Ok(route) => self.caller.identify_fully(&route).await,

@@ -1,7 +1,9 @@
 """Fixtures that start programs in the test's directory, and stop them after the test."""
 
+import os
+
 import pytest
-from harness import Api, Gateway, Process
+from harness import ROOT, Api, Gateway, Process
 from proxies import Proxies
 
 
@@ -38,6 +40,12 @@ def gateway(own, tmp_path):
         return started
 
     return start_gateway
+
+
+@pytest.fixture
+def previous():
+    """The previous release's binary."""
+    return ROOT / (os.environ.get("ONCEGATE_PREVIOUS") or pytest.skip("needs ONCEGATE_PREVIOUS"))
 
 
 @pytest.fixture

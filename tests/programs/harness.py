@@ -177,6 +177,14 @@ class Gateway(Process):
     def wait_until_ready(self):
         self.wait_for(lambda: request(self.api_port, path="/readyz").status == 200)
 
+    def upgrade(self):
+        """Restarts with the binary under test, on the same ports and data."""
+        self.child.terminate()
+        self.child.wait(TIMEOUT)
+        command = [os.environ["ONCEGATE_BINARY"], *self.child.args[1:]]
+        super().__init__(command, self.log.parent, self.port)
+        self.wait_until_ready()
+
     def post(self, path, key, body="{}", headers=None):
         """Posts JSON as the tenant `dev`. `headers` has lowercase names, and None removes one."""
         usual = {"authorization": "Bearer dev", "content-type": "application/json"}

@@ -3,11 +3,10 @@
 The tests of upgrades need ONCEGATE_PREVIOUS, the path of the binary of 0.11.0.
 """
 
-import os
 from dataclasses import dataclass
 
 import pytest
-from harness import ROOT, TIMEOUT, Process, free_port, fresh_key, install, request
+from harness import free_port, fresh_key, install, request
 
 MODES = ["rotating", "mixed", "stable"]
 GUESTS = '[[operation]]\nmatch = "POST /payments"\ntenant = "guests"\n'
@@ -63,20 +62,6 @@ def shop(request):
     return request.getfixturevalue(request.param)
 
 
-@pytest.fixture
-def previous():
-    return ROOT / (os.environ.get("ONCEGATE_PREVIOUS") or pytest.skip("needs ONCEGATE_PREVIOUS"))
-
-
-def upgrade(gate):
-    """Restarts a gateway with the binary under test, on the same ports and data."""
-    gate.child.terminate()
-    gate.child.wait(TIMEOUT)
-    command = [os.environ["ONCEGATE_BINARY"], *gate.child.args[1:]]
-    Process.__init__(gate, command, gate.log.parent, gate.port)
-    gate.wait_until_ready()
-
-
 def pay(gate, key, cookies):
     """Says whose response a payment gets and how, or which error."""
     response = gate.post("/payments", key, headers={"authorization": None, "cookie": cookies})
@@ -104,7 +89,7 @@ def check_upgrade(gate, shop):
     before = shop.payers()
     assert pay(gate, key, alice) == "ran for alice"
     assert pay(gate, carols_key, carol) == "ran for carol"
-    upgrade(gate)
+    gate.upgrade()
     assert pay(gate, key, bob) == "422 key-reused"
     assert pay(gate, key, alice) in ("replayed for alice", "422 key-reused")
     assert pay(gate, key, bob) == "422 key-reused"

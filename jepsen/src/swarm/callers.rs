@@ -32,6 +32,8 @@ pub(super) struct Call {
     pub(super) attempt: usize,
     pub(super) to: Endpoint,
     pub(super) api_key: String,
+    /// Where a passthrough caller sends its token.
+    pub(super) token_header: &'static str,
     /// Whether a passthrough caller sends its other token.
     pub(super) is_refreshed: bool,
 }
@@ -56,7 +58,7 @@ impl Call {
         let Intent { caller, tenant, user, .. } = self.intent;
         let mut request = self.intent.request(self.attempt);
         request.headers.extend(match caller {
-            Caller::Passthrough => vec![("authorization", token(user, self.is_refreshed))],
+            Caller::Passthrough => vec![(self.token_header, token(user, self.is_refreshed))],
             Caller::Proxy => [("x-tenant", tenant), ("x-user", user), ("x-secret", PROXY_SECRET)]
                 .map(|(name, value)| (name, value.to_owned()))
                 .into(),

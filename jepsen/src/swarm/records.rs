@@ -7,7 +7,7 @@ use super::feature::{Caller, Route, Setting};
 use super::intent::Intent;
 use super::policy::CREDENTIAL;
 use super::responses::success;
-use super::tokens::{caller_name, token};
+use super::tokens::{self, caller_name, token};
 use super::world::World;
 
 impl World {
@@ -67,7 +67,8 @@ impl World {
                 caller_name(&self.plan, intent.user).into()
             }
             Caller::Passthrough => {
-                let body = json!({ "headers": { "Authorization": token(intent.user, false) } });
+                let header = tokens::header(&self.plan);
+                let body = json!({ "headers": { header: token(intent.user, false) } });
                 self.insist("credential", Some(&body)).await?["credential"].take()
             }
             Caller::ApiKey | Caller::Worker | Caller::Import => CREDENTIAL.into(),

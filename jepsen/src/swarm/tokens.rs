@@ -50,7 +50,14 @@ pub(super) fn auth_table(plan: &Plan) -> String {
         );
     }
     let mode = if plan.sets(Setting::Rotating) { "rotating" } else { "stable" };
-    format!("[auth.passthrough]\ntenant = '{tenant}'\ncredentials = '{mode}'\n")
+    let from = format!("from = ['header:{}']", header(plan));
+    format!("[auth.passthrough]\ntenant = '{tenant}'\ncredentials = '{mode}'\n{from}\n")
+}
+
+/// The header of the tokens. Rotating passthrough may not read that of other tenants' API keys.
+pub(super) fn header(plan: &Plan) -> &'static str {
+    let is_rotating = plan.sets(Setting::Rotating) && !plan.sets(Setting::ForwardAuth);
+    if is_rotating { "x-token" } else { "authorization" }
 }
 
 fn kind(user: &str) -> &'static str {

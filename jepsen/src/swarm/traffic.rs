@@ -6,7 +6,7 @@ use rand::RngExt;
 
 use super::application::Delivery;
 use super::callers::Call;
-use super::feature::{Action, Caller, Feature, Route, Setting, every};
+use super::feature::{Caller, Feature, Route, Setting, every};
 use super::intent::{Intent, Retries};
 use super::ledger::{Answer, Entry};
 use super::policy::api_key;
@@ -75,25 +75,12 @@ impl World {
                     intent.has_rival = caller == Caller::Passthrough
                         && plan.sets(Setting::Rotating)
                         && route != Route::Host;
-                    let mut twin = intent.twin();
-                    twin.has_rival |=
-                        twin.tenant != intent.tenant && self.meets_passthrough_keys(caller);
-                    intents.push(twin);
+                    intents.push(intent.twin());
                 }
                 intents.push(intent);
             }
         }
         intents
-    }
-
-    /// Whether `caller` will get a new API key, which today's policy takes for a rotating
-    /// passthrough credential. Its retries then also meet the records of the passthrough tenant.
-    fn meets_passthrough_keys(&self, caller: Caller) -> bool {
-        let mut remaining = self.plan.steps.iter().skip_while(|it| it.number != self.step.number);
-        matches!(caller, Caller::ApiKey | Caller::Import)
-            && remaining.any(|it| it.action == Action::RotateApiKeys)
-            && self.plan.has(Feature::Caller(Caller::Passthrough))
-            && self.plan.sets(Setting::Rotating)
     }
 
     /// Executes a request as the API did before it had oncegate.
@@ -141,6 +128,7 @@ impl World {
             attempt,
             to: self.context.cluster.endpoint(process),
             api_key: api_key(intent.tenant, *self.policy.api_keys.end()),
+            token_header: tokens::header(&self.plan),
             is_refreshed: tokens::are_refreshed(&self.plan) && self.jitter.random_bool(0.4),
             intent,
         }

@@ -44,6 +44,10 @@ impl<'a> Credentials<'a> {
         self.listed.is_empty()
     }
 
+    pub(crate) fn are_only_cookies(&self) -> bool {
+        self.header_count() == 0
+    }
+
     /// The listed credentials alone, if they come beside pieces and may name a caller.
     pub(super) fn beside_pieces(&self) -> Option<Self> {
         let is_marker = |(name, value): &(&str, &[u8])| {

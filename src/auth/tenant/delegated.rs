@@ -4,10 +4,20 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 
-use super::{Credentials, Identity, SHORT_TOKEN_BYTES_MAX, Tenants};
+use super::{Credentials, Identity, Tenants};
 use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{Callers, CredentialSource};
 use crate::net::listener::Client;
+
+/// The longest token that releases up to 0.12.0 verify beside passthrough or forward auth.
+const SHORT_TOKEN_BYTES_MAX: usize = 8 * 1024;
+
+/// Whether `Authorization` has more than [`SHORT_TOKEN_BYTES_MAX`] after its scheme.
+pub(crate) fn has_long_token(headers: &HeaderMap) -> bool {
+    let line = headers.get(AUTHORIZATION).map(|line| line.as_bytes());
+    let token = line.and_then(|line| line.splitn(2, |byte| *byte == b' ').nth(1));
+    token.is_some_and(|token| token.trim_ascii().len() > SHORT_TOKEN_BYTES_MAX)
+}
 
 impl Tenants {
     /// The credentials that passthrough or forward auth identifies the caller by.
@@ -24,13 +34,13 @@ impl Tenants {
         Credentials::find(headers, sources).filter(|it| !(it.are_only_pieces() && may_be_guest()))
     }
 
-    /// Whether `token` is long, and is therefore left to passthrough or forward auth.
+    /// Whether the request's token is left to passthrough or forward auth because it is long.
     ///
-    /// Releases up to 0.11.0 verified no such token, so its caller's live keys are named after the
-    /// delegate. They would run again under the token's subject. The request's other headers do
-    /// not matter, or a retry that has gained a cookie would change its tenant.
-    pub(super) fn delegates_long_token(&self, token: &[u8]) -> bool {
-        token.len() > SHORT_TOKEN_BYTES_MAX && self.shared.options.delegates()
+    /// Releases up to 0.12.0 name its records after that method. Only former namings, and a cluster
+    /// that may still have such a process, do the same.
+    pub(super) fn delegates_long_token(&self, headers: &HeaderMap) -> bool {
+        let options = &self.shared.options;
+        options.skips_long_tokens && options.delegates() && has_long_token(headers)
     }
 
     pub(super) fn has_credential_header(&self, headers: &HeaderMap) -> bool {

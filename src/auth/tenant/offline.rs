@@ -25,7 +25,7 @@ impl Tenants {
             && self.trusted(headers, &[])?.is_none()
         {
             let secret = self.secret(headers).filter(|it| self.api_key(it).is_none());
-            let secret = secret.filter(|it| !self.delegates_long_token(it));
+            let secret = secret.filter(|_| !self.delegates_long_token(headers));
             let is_token = secret.is_some_and(|it| self.own_token(&it).is_some());
             if is_token && headers.contains_key(AUTHORIZATION) && options.jwt.jwks_url.is_some() {
                 return Ok((self.token_user(), Some("auth.jwt.jwks_url")));

@@ -2,7 +2,9 @@
 
 use cluster::Quota;
 use http::HeaderName;
+use http::header::AUTHORIZATION;
 
+use super::options::Passthrough;
 use crate::config::operation::callers::CallerKind;
 use crate::config::syntax::section::Section;
 use crate::config::{
@@ -13,6 +15,8 @@ pub(in crate::config) fn check(root: &Section<'_>, policy: &Policy) {
     shared_keys(root, policy);
     shared_named_callers(root, policy);
     changing_credentials(root, policy);
+    guests_beside_passthrough(root, policy);
+    api_keys_beside_passthrough(root, policy);
     resumed_callers(root, policy);
     tenants(root, policy);
     reserved_credentials(root, policy);
@@ -168,21 +172,72 @@ fn changing_credentials(root: &Section<'_>, policy: &Policy) {
             );
             warn("stable-natural-key", message);
         }
-        let Some(guests) = operation.callers.anonymous_tenant() else { continue };
-        let shares_keys = auth.passthrough.as_ref().is_some_and(|it| {
-            it.rotation == Rotation::Rotating
-                && *it.tenant == *guests
-                && operation.isolate == Isolate::Tenant
-        });
-        if reads_cookies && !shares_keys {
+    }
+}
+
+/// Refuses guests whose keys are separate from those that they have with a session cookie.
+fn guests_beside_passthrough(root: &Section<'_>, policy: &Policy) {
+    let Some(passthrough) = &policy.auth_options.passthrough else { return };
+    if !passthrough.from.iter().any(CredentialSource::is_cookie) {
+        return;
+    }
+    for operation in authenticated(policy) {
+        let guests = operation.callers.anonymous_tenant();
+        if guests.is_some_and(|guests| !shares_keys(passthrough, operation, guests)) {
             let message = format!(
-                "{label}: a request without a credential executes again if its retry has a new \
-                 session cookie; remove \"tenant\", or use \"rotating\" passthrough with the same \
-                 \"tenant\" and without isolate = \"credential\""
+                "{}: a client that gains or loses its session cookie would change its keys, and \
+                 its retry could execute again; set credentials = \"rotating\" in \
+                 [auth.passthrough], and give the operation tenant = \"{}\" without \
+                 isolate = \"credential\", or remove its \"tenant\"",
+                label(operation),
+                passthrough.tenant
             );
-            warn("anonymous-then-cookie", message);
+            root.findings.error(&root.place("auth"), "anonymous-then-cookie", message);
         }
     }
+}
+
+/// Refuses API keys whose records are separate from those of a key that is not listed yet.
+///
+/// The other modes declare that a retry has the same credential, which covers API keys too.
+fn api_keys_beside_passthrough(root: &Section<'_>, policy: &Policy) {
+    let auth = &policy.auth_options;
+    let Some(passthrough) = &auth.passthrough else { return };
+    let accepts_unlisted_key = |source: &CredentialSource| match source {
+        CredentialSource::Header(name) => {
+            name == AUTHORIZATION.as_str() || name == auth.api_key_header().as_str()
+        }
+        // A program may return the cookie of a load balancer.
+        CredentialSource::AllCookies => true,
+        CredentialSource::Cookie(_) => false,
+    };
+    if passthrough.rotation != Rotation::Rotating
+        || !passthrough.from.iter().any(accepts_unlisted_key)
+    {
+        return;
+    }
+
+    let mut tenants = policy.tenants.iter().filter(|it| it.credentials.iter().any(|it| it.gateway));
+    let separate = tenants.find(|tenant| {
+        authenticated(policy).any(|operation| !shares_keys(passthrough, operation, &tenant.name))
+    });
+    if let Some(tenant) = separate {
+        let message = format!(
+            "passthrough would take a new API key of tenant \"{}\" for another caller until it is \
+             listed, and a retry with it would execute again; leave all API keys to passthrough by \
+             removing \"gateway\" from their \"use\", or list only session cookies in \"from\", \
+             or keep the keys in tenant \"{}\" without isolate = \"credential\"",
+            tenant.name, passthrough.tenant
+        );
+        root.findings.error(&root.place("auth"), "unlisted-api-key", message);
+    }
+}
+
+/// Whether passthrough callers use the same keys of `operation` as the other callers of `tenant`.
+fn shares_keys(passthrough: &Passthrough, operation: &OperationSettings, tenant: &str) -> bool {
+    passthrough.rotation == Rotation::Rotating
+        && *passthrough.tenant == *tenant
+        && operation.isolate == Isolate::Tenant
 }
 
 /// The protected operations whose records depend on the caller's credential.

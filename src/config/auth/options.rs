@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::{HeaderName, Uri};
 
 use super::JwtSettings;
+use crate::config::Policy;
 
 static API_KEY_HEADER: HeaderName = HeaderName::from_static("x-api-key");
 
@@ -22,6 +23,9 @@ pub(crate) struct AuthOptions {
     pub(in crate::config) api_key_header: Option<HeaderName>,
     /// Whether a verified tenant must also have a `[[tenant]]` entry.
     pub(crate) rejects_unlisted: bool,
+    /// Whether the policy names records as releases up to 0.12.0 do, which leave a long token to
+    /// passthrough or forward auth. The text does not show this, but the cluster's namings do.
+    pub(crate) skips_long_tokens: bool,
 }
 
 /// The digests that a trusted proxy's secret may have during a rotation.
@@ -157,6 +161,13 @@ impl CredentialSource {
             Self::AllCookies => true,
             Self::Header(_) => false,
         }
+    }
+}
+
+impl Policy {
+    /// Whether a long token names another caller than it did in releases up to 0.12.0, or would.
+    pub(crate) fn has_tokens_beside_delegate(&self) -> bool {
+        self.auth.jwt.is_some() && self.auth_options.delegates()
     }
 }
 

@@ -196,12 +196,7 @@ fn settings_that_split_or_merge_a_users_keys_warn() {
         (passthrough("stable", "header:X-Token"), &webhook, ""),
         (passthrough("rotating", "cookie:id"), NATURAL, ""),
         (passthrough("rotating", "cookie:id"), GUESTS, ""),
-        (
-            passthrough("rotating", "cookie:id"),
-            &GUESTS.replace("app", "b"),
-            "anonymous-then-cookie",
-        ),
-        (forward.to_owned(), GUESTS, "anonymous-then-cookie"),
+        (forward.to_owned(), GUESTS, ""),
         (forward.to_owned(), NATURAL, ""),
         (forward.to_owned(), &webhook, ""),
         (forward.to_owned(), SHARED, "shared-keys"),
@@ -211,6 +206,43 @@ fn settings_that_split_or_merge_a_users_keys_warn() {
         let text = auth + operation;
         let (_, warnings) = Policy::parse(&folder().path().join("policy.toml"), &text).unwrap();
         assert_eq!(warnings.iter().map(|it| it.rule).collect::<String>(), expected, "{text}");
+    }
+}
+
+#[test]
+fn mix_in_which_a_retry_changes_its_keys_is_refused_unless_it_is_stored() {
+    const GUEST: &str = "anonymous-then-cookie";
+    const KEY: &str = "unlisted-api-key";
+    const ISOLATED: &str = "[defaults]\nisolate = 'credential'\n";
+    let guests = |tenant| format!("[[operation]]\nmatch = 'POST /a'\ntenant = '{tenant}'\n");
+    let keys = |tenant, usage| {
+        let key = format!("name = 'k', api_key_sha256 = '{}', use = ['{usage}']", "ab".repeat(32));
+        format!("[[tenant]]\nname = '{tenant}'\ncredentials = [{{ {key} }}]\n")
+    };
+    for (mode, from, rest, refusal) in [
+        ("rotating", "cookie:id", guests("b"), Some(GUEST)),
+        ("rotating", "cookie:id", guests("app") + ISOLATED, Some(GUEST)),
+        ("mixed", "header:Cookie", guests("app"), Some(GUEST)),
+        ("stable", "cookie:id", guests("app"), Some(GUEST)),
+        ("rotating", "cookie:id", guests("app"), None),
+        ("stable", "header:Authorization", guests("b"), None),
+        ("rotating", "cookie:id", guests("b") + "profile = 'webhook'\nheaders = ['Id']", None),
+        ("rotating", "header:Authorization", keys("b", "gateway"), Some(KEY)),
+        ("rotating", "header:X-API-Key", keys("app", "gateway") + ISOLATED, Some(KEY)),
+        ("rotating", "header:Cookie", keys("b", "gateway"), Some(KEY)),
+        ("rotating", "header:Authorization", keys("app", "gateway"), None),
+        ("rotating", "header:Authorization", keys("b", "claims"), None),
+        ("rotating", "cookie:id", keys("b", "gateway"), None),
+        ("stable", "header:Authorization", keys("b", "gateway"), None),
+    ] {
+        let text = format!("{}from = ['{from}']\n{rest}", PASSTHROUGH.replace("stable", mode));
+        let file = std::path::Path::new("policy.toml");
+        let findings = Policy::parse(file, &text).err().map(|it| it.findings).unwrap_or_default();
+        let error = findings.iter().find(|it| it.severity == crate::config::Severity::Error);
+        assert_eq!(error.map(|it| it.rule), refusal, "{text}");
+
+        let (_, warnings) = Policy::parse_accepted(file, &text).unwrap();
+        assert!(refusal.is_none_or(|rule| warnings.iter().any(|it| it.rule == rule)), "{text}");
     }
 }
 

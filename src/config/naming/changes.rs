@@ -16,8 +16,8 @@ use cluster::meta::PolicyDocument;
 use super::document::{ApiKeyChange, HomeChange};
 use super::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory};
 use crate::config::{
-    AuthOptions, ForwardTenant, Mode, Operation, OperationSettings, Policy, Protect, Route,
-    RouteMatch, TenantBlocks,
+    AuthOptions, ForwardTenant, Mode, Operation, OperationSettings, Policy,
+    Protect, Route, RouteMatch, TenantBlocks,
 };
 
 /// The replacement of one policy by another.
@@ -258,6 +258,7 @@ impl FormerRules {
             rest_routes: policy.rest_routes().next().is_some(),
             merges_spellings: policy.routes.merges_spellings,
             ranks_spellings: policy.routes.ranks_spellings,
+            verifies_long_tokens: !policy.auth_options.skips_long_tokens,
             ..Self::default()
         }
     }
@@ -272,7 +273,7 @@ impl NamingHistory {
 
     /// Appends a previous key scheme that covers every operation of `policy`.
     ///
-    /// This is for an upgrade that replaces the rules for path variants, because those rules can
+    /// This is for an upgrade that replaces the rules for path variants or long tokens, which can
     /// affect the record names or the fingerprints of any operation.
     pub(crate) fn keep_every_operation(&mut self, policy: &Policy, document: &PolicyDocument) {
         let operations = policy.with_unlisted().map(|it| it.name.clone()).collect();
@@ -298,11 +299,13 @@ pub(crate) fn identifies_alike(one: &Policy, other: &Policy) -> bool {
             forward,
             api_key_header: _,
             rejects_unlisted: _,
+            skips_long_tokens,
         } = &policy.auth_options;
         let token = policy.auth.jwt.as_ref().map(|it| (&it.issuer, &it.tenant_claim, &jwt.tenant));
         let proxy = policy.auth.trusted_header.as_ref().map(|it| (&it.name, trusted_caller));
         let forward = forward.as_ref().map(|it| (&it.from, &it.tenant, &it.caller));
-        (token, proxy, passthrough, forward, policy.auth_options.api_key_header())
+        let delegates_tokens = *skips_long_tokens && policy.has_tokens_beside_delegate();
+        (token, delegates_tokens, proxy, passthrough, forward, policy.auth_options.api_key_header())
     }
     settings(one) == settings(other)
 }

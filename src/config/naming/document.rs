@@ -23,7 +23,7 @@ use super::isolation::Isolation;
 /// lookup only to the requests that it affects, so those changes do not count.
 pub(crate) const RULES_MAX: usize = 16;
 
-/// The previous key schemes, and when the rules for path variants changed.
+/// The previous key schemes, and when the rules for path variants and long tokens changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NamingHistory {
     /// Oldest first.
@@ -34,6 +34,9 @@ pub(crate) struct NamingHistory {
     /// The boundary after which a variant of a route's path belongs to that route, even if a
     /// catch-all route matches it too. `None` if the cluster has not switched to that rule.
     pub(crate) ranked_at: Option<Fence>,
+    /// The boundary after which a long JWT is verified even beside passthrough or forward auth.
+    /// `None` if the cluster has not switched to that rule.
+    pub(crate) long_tokens_at: Option<Fence>,
 }
 
 /// The versions of the JSON document. A new version needs a feature version, so that it is written
@@ -48,6 +51,9 @@ enum Document<T> {
     /// Needs feature version 10.
     #[serde(rename = "3")]
     V3 { namings: T, merged_at: Fence, ranked_at: Fence },
+    /// Needs feature version 18.
+    #[serde(rename = "4")]
+    V4 { namings: T, merged_at: Fence, ranked_at: Fence, long_tokens_at: Fence },
 }
 
 /// A previous key scheme: the settings that one policy change replaced.
@@ -89,6 +95,10 @@ pub(crate) struct FormerRules {
     /// feature version 10.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) ranks_spellings: bool,
+    /// Whether a long JWT was verified even beside passthrough or forward auth. Needs feature
+    /// version 18.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) verifies_long_tokens: bool,
     /// The unusual path variants in the names of this scheme's records, which a retry with a
     /// different variant could not derive. The census finds them. Needs feature version 9.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -157,11 +167,20 @@ impl NamingHistory {
         serde_json::from_slice(bytes).map(|document| match document {
             Document::V1(namings) => Self { namings, ..Self::default() },
             Document::V2 { namings, merged_at } => {
-                Self { namings, merged_at: Some(merged_at), ranked_at: None }
+                Self { namings, merged_at: Some(merged_at), ..Self::default() }
             }
-            Document::V3 { namings, merged_at, ranked_at } => {
-                Self { namings, merged_at: Some(merged_at), ranked_at: Some(ranked_at) }
-            }
+            Document::V3 { namings, merged_at, ranked_at } => Self {
+                namings,
+                merged_at: Some(merged_at),
+                ranked_at: Some(ranked_at),
+                long_tokens_at: None,
+            },
+            Document::V4 { namings, merged_at, ranked_at, long_tokens_at } => Self {
+                namings,
+                merged_at: Some(merged_at),
+                ranked_at: Some(ranked_at),
+                long_tokens_at: Some(long_tokens_at),
+            },
         })
     }
 
@@ -175,16 +194,24 @@ impl NamingHistory {
         Self::is_merged(bytes) && !bytes.starts_with(br#"{"2":"#)
     }
 
+    /// Whether a stored document has [`Self::long_tokens_at`]. This reads only its version.
+    pub(crate) fn verifies_long_tokens(bytes: &[u8]) -> bool {
+        Self::is_ranked(bytes) && !bytes.starts_with(br#"{"3":"#)
+    }
+
     /// Serializes the history in the oldest version that can hold it, without the empty schemes.
     pub(crate) fn encode(&self) -> Bytes {
         let kept: Vec<_> = self.namings.iter().filter(|naming| !naming.is_empty()).collect();
-        let document = match (self.merged_at, self.ranked_at) {
-            (Some(merged_at), Some(ranked_at)) => {
+        let document = match (self.merged_at, self.ranked_at, self.long_tokens_at) {
+            (Some(merged_at), Some(ranked_at), Some(long_tokens_at)) => {
+                Document::V4 { namings: kept, merged_at, ranked_at, long_tokens_at }
+            }
+            (Some(merged_at), Some(ranked_at), None) => {
                 Document::V3 { namings: kept, merged_at, ranked_at }
             }
-            (Some(merged_at), None) => Document::V2 { namings: kept, merged_at },
-            (None, _) if kept.is_empty() => return Bytes::new(),
-            (None, _) => Document::V1(kept),
+            (Some(merged_at), None, _) => Document::V2 { namings: kept, merged_at },
+            (None, ..) if kept.is_empty() => return Bytes::new(),
+            (None, ..) => Document::V1(kept),
         };
         serde_json::to_vec(&document).expect("all map keys are strings").into()
     }

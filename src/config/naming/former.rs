@@ -62,6 +62,8 @@ pub(crate) struct FormerNamings {
     pub(crate) merged_at: Option<Fence>,
     /// See [`NamingHistory::ranked_at`].
     pub(crate) ranked_at: Option<Fence>,
+    /// See [`NamingHistory::long_tokens_at`].
+    pub(crate) long_tokens_at: Option<Fence>,
     /// The error, if a previous key scheme could not be loaded. Any key might then have a record
     /// that cannot be found, so no key may be treated as new.
     pub(crate) unreadable: Option<String>,
@@ -99,9 +101,9 @@ pub(crate) struct FormerOwner<'a> {
 impl FormerNamings {
     fn load(document: &[u8], active: &Policy, file: &Path) -> Result<Self, String> {
         let history = NamingHistory::decode(document).map_err(|error| error.to_string())?;
-        let mut former =
-            Self { merged_at: history.merged_at, ranked_at: history.ranked_at, ..Self::default() };
-        for naming in history.namings.into_iter().rev() {
+        let NamingHistory { namings, merged_at, ranked_at, long_tokens_at } = history;
+        let mut former = Self { merged_at, ranked_at, long_tokens_at, ..Self::default() };
+        for naming in namings.into_iter().rev() {
             let FormerNaming { id, rules, api_keys, homes, raised: _, boundary, awaits_barrier } =
                 naming;
             let boundary = boundary.unwrap_or(NO_BOUNDARY);
@@ -253,6 +255,7 @@ impl FormerPolicy {
         let (mut policy, _) = parsed.map_err(|error| format!("former naming {id}: {error}"))?;
         policy.routes.merges_spellings = rules.merges_spellings;
         policy.routes.ranks_spellings = rules.ranks_spellings;
+        policy.auth_options.skips_long_tokens = !rules.verifies_long_tokens;
         if !rest_routes {
             policy.disable_rest_routes();
         }
@@ -305,11 +308,17 @@ impl FormerPolicy {
 }
 
 impl Policy {
+    /// Adopts the rules for path variants and long tokens that the stored `document` has reached.
+    pub(crate) fn follow_rules_of(&mut self, document: &[u8]) {
+        self.routes.merges_spellings = NamingHistory::is_merged(document);
+        self.routes.ranks_spellings = NamingHistory::is_ranked(document);
+        self.auth_options.skips_long_tokens = !NamingHistory::verifies_long_tokens(document);
+    }
+
     /// Attaches the previous key schemes that are stored in `document`. File paths in the replaced
     /// policies are resolved as if those policies were in `file`.
     pub(crate) fn with_former_namings(mut self, document: &[u8], file: &Path) -> Self {
-        self.routes.merges_spellings = NamingHistory::is_merged(document);
-        self.routes.ranks_spellings = NamingHistory::is_ranked(document);
+        self.follow_rules_of(document);
         let former = FormerNamings::load(document, &self, file).unwrap_or_else(|error| {
             FormerNamings { unreadable: Some(error), ..Default::default() }
         });

@@ -182,6 +182,31 @@ async fn anonymous_callers_never_receive_an_identified_callers_response() {
 }
 
 #[tokio::test]
+async fn retry_of_a_guest_who_has_gained_a_cookie_does_not_run() {
+    const GUESTS: &str = "[[operation]]\nmatch = 'POST /orders'\ntenant = 'guests'\n";
+    const SESSION: &str = "cookie: sid=1";
+    let endpoint = Stub::always(approve("alice")).await;
+    let modes = ["stable", "mixed", "rotating"].map(passthrough);
+    for auth in modes.into_iter().chain([forward(&endpoint, "timeout = '30s'")]) {
+        let policy = auth + GUESTS;
+        let (served, api) = start(&policy).await;
+        expect(&served, &[(NOBODY, EXECUTED), (SESSION, REUSED), (NOBODY, REPLAYED)]).await;
+        assert_eq!(api.seen().len(), 1);
+
+        // A guest cannot take a user's replay away.
+        let (served, _api) = start(&policy).await;
+        expect(&served, &[(SESSION, EXECUTED), (NOBODY, EXECUTED), (SESSION, REPLAYED)]).await;
+    }
+}
+
+#[tokio::test]
+async fn forward_auth_notices_a_revocation_at_once_by_default() {
+    let endpoint = Stub::scripted([approve("alice"), reply(401, "", "")]).await;
+    let (served, _api) = start(&forward(&endpoint, "timeout = '30s'")).await;
+    expect(&served, &[(ALICE, EXECUTED), (ALICE, UNAUTHENTICATED)]).await;
+}
+
+#[tokio::test]
 async fn a_webhook_is_deduplicated_whatever_credential_its_retry_has() {
     let hook = "[[operation]]\nmatch = 'POST /orders'\ntenant = 'hooks'\nprofile = 'webhook'\n\
                 headers = ['Idempotency-Key']";

@@ -212,7 +212,7 @@ impl Search<'_> {
         paths.filter(|it| is_exact(it)).filter(is_same).map(|it| request.target_at(it)).collect()
     }
 
-    fn name_in(&self, record: &NamedRecord, set: Option<&str>) -> RecordName {
+    pub(super) fn name_in(&self, record: &NamedRecord, set: Option<&str>) -> RecordName {
         let name = record.name.with_home(set);
         if self.mode == Mode::Shadow { name.observed() } else { name }
     }

@@ -50,8 +50,8 @@ impl Plan {
         }
         let is_merged = NamingHistory::is_merged(stored);
         let is_ranked = NamingHistory::is_ranked(stored);
-        policy.routes.merges_spellings = is_merged;
-        policy.routes.ranks_spellings = is_ranked;
+        let verifies_long_tokens = NamingHistory::verifies_long_tokens(stored);
+        policy.follow_rules_of(stored);
         let (difference, is_same) = compare(active, &policy, &update.text);
         // A restore stores its document even if the text is the same.
         let is_active = is_same && update.from_backup.is_none() && !active.is_some_and(is_staged);
@@ -64,6 +64,7 @@ impl Plan {
                 let boundaries = decoded.unwrap_or_else(|_| NamingHistory {
                     merged_at: is_merged.then_some(NO_BOUNDARY),
                     ranked_at: is_ranked.then_some(NO_BOUNDARY),
+                    long_tokens_at: verifies_long_tokens.then_some(NO_BOUNDARY),
                     ..NamingHistory::default()
                 });
                 Ok(NamingHistory { namings: Vec::new(), ..boundaries })
@@ -85,7 +86,8 @@ impl Plan {
             plan.needs_barrier = !is_same
                 || !plan.history.namings.is_empty()
                 || plan.history.merged_at.is_some() != is_merged
-                || plan.history.ranked_at.is_some() != is_ranked;
+                || plan.history.ranked_at.is_some() != is_ranked
+                || plan.history.long_tokens_at.is_some() != verifies_long_tokens;
         } else if let Some(active) = active.filter(|_| !is_active) {
             plan.keep(active, stored, &update)?;
             plan.warn_of_stale_refusals(&file);

@@ -1,5 +1,6 @@
 //! Switches a cluster to the newest rules for the spellings of a path. With feature version 9 they
-//! become one request, and with version 10 a spelling of a route wins over a catch-all.
+//! become one request, and with version 10 a spelling of a route wins over a catch-all. The same step
+//! makes version 18 verify long JWTs, which passthrough or forward auth has received until then.
 //!
 //! That changes record names, so it waits until every member can follow, and has a barrier and a
 //! former naming like any other change. A new cluster takes the same step before it serves.
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use cluster::features::{BASELINE, RELEASE_0_5, RELEASE_0_6};
+use cluster::features::{BASELINE, RELEASE_0_5, RELEASE_0_6, RELEASE_0_13};
 use cluster::meta::FormerNamings;
 use cluster::{CensusGroup, Client};
 use protocol::Millis;
@@ -31,6 +32,7 @@ const NEW_CLUSTER: Millis = Millis::from_secs(120);
 fn is_due(client: &Client) -> bool {
     let (metadata, stored) = client.former_namings();
     let is_current = match client.feature_version() {
+        RELEASE_0_13.. => NamingHistory::verifies_long_tokens(&stored.document),
         RELEASE_0_6.. => NamingHistory::is_ranked(&stored.document),
         RELEASE_0_5 => NamingHistory::is_merged(&stored.document),
         _ => true,
@@ -42,7 +44,7 @@ fn is_due(client: &Client) -> bool {
 pub(super) async fn run(client: Client, folder: PathBuf) {
     let (mut updates, mut pause) = (client.meta(), PAUSE);
     loop {
-        if NamingHistory::is_ranked(&client.former_namings().1.document) {
+        if NamingHistory::verifies_long_tokens(&client.former_namings().1.document) {
             // The restore of an older backup makes it due again.
             let Ok(()) = updates.changed().await else { return };
             continue;
@@ -50,7 +52,7 @@ pub(super) async fn run(client: Client, folder: PathBuf) {
         if client.leads_metadata()
             && let Err(error) = Box::pin(merge(&client, &folder, Raise::All)).await
         {
-            tracing::info!(%error, "the spellings of a path still follow the previous rules");
+            tracing::info!(%error, "records are still named by the previous release's rules");
             pause = (pause * 2).min(PAUSE_MAX);
         }
         tokio::time::sleep(pause).await;
@@ -93,15 +95,20 @@ pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Resul
     let mut planned = NamingHistory::decode(&stored.document)
         .map_err(|error| ApplyError::UnreadableNamings(error.to_string()))?;
     let earlier = planned.clone();
-    let ranks = client.feature_version() >= RELEASE_0_6;
+    let version = client.feature_version();
+    let (ranks, verifies) = (version >= RELEASE_0_6, version >= RELEASE_0_13);
     let (copy, folder) = (active.clone(), folder.to_owned());
     let plan = offload::run_unqueued(copy.text.len() + stored.document.len(), move || {
         let policy = read_rules(&copy, &stored.document, &folder)?;
-        if planned.merged_at.is_none() || policy.routes.has_route_within_catch_all() {
+        let renames = planned.merged_at.is_none()
+            || (planned.ranked_at.is_none() && policy.routes.has_route_within_catch_all())
+            || (verifies && policy.has_tokens_beside_delegate());
+        if renames {
             planned.keep_every_operation(&policy, &copy);
         }
         planned.merged_at.get_or_insert(NO_BOUNDARY);
         planned.ranked_at = ranks.then_some(NO_BOUNDARY);
+        planned.long_tokens_at = verifies.then_some(NO_BOUNDARY);
         Ok((policy.with_former_namings(&planned.encode(), &place(&folder)), planned))
     });
     let (policy, planned) = plan.await.map_err(ApplyError::Unreadable)?;
@@ -118,7 +125,8 @@ pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Resul
         let boundary = client.align_fences(Instant::now() + STEP).await?;
         let mut history = planned.clone();
         history.merged_at = earlier.merged_at.or(Some(boundary));
-        history.ranked_at = ranks.then_some(boundary);
+        history.ranked_at = earlier.ranked_at.or(ranks.then_some(boundary));
+        history.long_tokens_at = verifies.then_some(boundary);
         // Claims wait during this second count, so only an empty cluster takes it.
         let is_empty = !has_records.load(Ordering::Relaxed);
         if is_empty && count(metadata.naming() + 1).await?.total.records == 0 {
@@ -130,6 +138,6 @@ pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Resul
         Ok(FormerNamings::new(history.encode(), progress.encode()))
     };
     barrier::rename(&Store::from(client.clone()), &metadata, active.clone(), seal).await?;
-    tracing::info!("the spellings of a path now share their keys");
+    tracing::info!("records are now named by this release's rules");
     Ok(())
 }

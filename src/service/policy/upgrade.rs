@@ -115,6 +115,11 @@ fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + 
         policy.with_former().any(|it| it.auth_options.jwt.audience_list.is_some());
 
     let values = [
+        (
+            RELEASE_0_13,
+            "for long tokens in a backup of 0.13.0",
+            policy.former.long_tokens_at.is_some(),
+        ),
         (RELEASE_0_12, "auth.jwt.audience = [...]", had_audience_list),
         (RELEASE_0_10, "operation.former_names", had_former_names),
         (RELEASE_0_10, "auth.trusted_header.secret_sha256 = [...]", had_secret_list),

@@ -192,9 +192,8 @@ fn integer_claims_many_groups_and_each_listed_audience_name_the_same_caller() {
 }
 
 #[test]
-fn long_token_stays_with_passthrough() {
-    // If the token alone were verified, a retry that has gained the cookie would run again.
-    for (from, status) in [("header:Authorization", 201), ("cookie:session", 401)] {
+fn token_of_any_length_is_verified_beside_passthrough() {
+    for from in ["header:Authorization", "cookie:session"] {
         run(async {
             let upstream = Upstream::start().await;
             let passthrough = format!(
@@ -203,9 +202,9 @@ fn long_token_stays_with_passthrough() {
             let cluster = with_audience(&upstream, "'web'", &passthrough).await;
             assert_eq!(order_with(&cluster, json!({})).await.status, 201);
 
-            let response = order_with(&cluster, groups(200)).await;
-            assert_eq!((response.status.as_u16(), response.is_replay()), (status, false));
-            assert_eq!(response.text().contains("over 8 KiB"), status == 401);
+            assert!(order_with(&cluster, groups(200)).await.is_replay());
+            assert_eq!(order_with(&cluster, groups(1000)).await.status, 401);
+            assert_eq!(upstream.ledger().len(), 1);
         });
     }
 }

@@ -75,26 +75,18 @@ fn import_under_the_shared_marker_is_neither_replayed_nor_run_again() {
     });
 }
 
-/// Follows the authentication guide's remedy for routes that admit guests.
 #[test]
-fn listing_the_pieces_keeps_live_keys_and_stops_a_second_run_with_a_whole_cookie() {
+fn guest_with_a_split_cookie_does_not_run_again_with_a_whole_one() {
     run(async {
         let upstream = Upstream::start().await;
         let policy = passthrough("mixed") + "[[operation]]\nmatch = 'POST /orders'\ntenant = 'app'";
-        let cluster = Setup::single(policy.clone(), upstream.address).start().await;
+        let cluster = Setup::single(policy, upstream.address).start().await;
         let gateway = cluster.gateway(0);
         let split = ("cookie", "sessionid.0=x; sessionid.1=ann");
         assert_eq!(post(gateway, "/orders", &[split]).await.status, 201);
 
-        let listed = "'cookie:sessionid', 'cookie:sessionid.0', 'cookie:sessionid.1'";
-        apply(&cluster, &policy.replace("'cookie:sessionid'", listed)).await;
-        assert!(post(gateway, "/orders", &[split]).await.is_replay());
-
-        for (cookie, status) in [(split, 201), (("cookie", "sessionid=ann"), 422)] {
-            let headers = [("idempotency-key", "later"), cookie];
-            let response = send(gateway, Method::POST, "/orders", &headers, "").await.unwrap();
-            assert_eq!(response.status, status);
-        }
-        assert_eq!([upstream.executions("k"), upstream.executions("later")], [1, 1]);
+        let retry = post(gateway, "/orders", &[("cookie", "sessionid=ann")]).await;
+        assert_eq!((&*retry.code(), &retry.json()["executed"]), ("key-reused", &"unknown".into()));
+        assert_eq!(upstream.executions("k"), 1);
     });
 }

@@ -106,6 +106,8 @@ fn rotated_api_key_is_refused_only_for_a_key_that_the_passthrough_tenant_has_use
         let before = policy(&["a", "b"], &(admin("ops", "operator") + passthrough));
         let old = format!("\"{}\"", digest(&api_key("b")));
         let rotated = before.replace(&old, &format!("[{old}, '{}']", digest("new")));
+        // Only a stored policy may have the keys of another tenant beside this passthrough.
+        let rotated = rotated.replace(passthrough, "");
 
         for senders in [&["b"][..], &["a"], &["a", "b"]] {
             let upstream = Upstream::start().await;
@@ -129,11 +131,12 @@ fn rotated_api_key_is_refused_only_for_a_key_that_the_passthrough_tenant_has_use
 #[test]
 fn record_of_the_passthrough_tenant_does_not_prove_that_a_new_api_key_has_run_nothing() {
     run(async {
-        let more = "[auth.passthrough]\ntenant = 'a'\ncredentials = 'rotating'\n\
-                    [defaults]\nscope = 'account'\n";
-        let before = policy(&["a", "b"], &(admin("ops", "operator") + more));
+        let passthrough = "[auth.passthrough]\ntenant = 'a'\ncredentials = 'rotating'\n";
+        let more = admin("ops", "operator") + passthrough + "[defaults]\nscope = 'account'\n";
+        let before = policy(&["a", "b"], &more);
         let old = format!("\"{}\"", digest(&api_key("b")));
         let rotated = before.replace(&old, &format!("[{old}, '{}']", digest("new")));
+        let rotated = rotated.replace(passthrough, "");
 
         for (refunder, code, executed) in [
             (&*api_key("a"), "key-reused", "unknown"),

@@ -224,17 +224,17 @@ impl Settings {
             }
             Auth::Proxy => keys + &proxy,
             Auth::ProxyWithUsers => proxy + "caller_header = 'X-User'\n",
-            Auth::Passthrough(mode) => format!(
-                "[auth.passthrough]\ntenant = 'users'\ncredentials = '{mode}'\n\
-                 from = ['header:Authorization', 'cookie:session']\n"
-            ),
+            Auth::Passthrough(mode) => {
+                format!("[auth.passthrough]\ntenant = 'users'\ncredentials = '{mode}'\n")
+            }
             Auth::Forward => format!(
                 "[auth.forward]\nurl = 'http://{endpoint}/'\ntenant = 'users'\n\
                  caller_header = 'X-User'\n"
             ),
         };
         match self.auth {
-            Auth::Keys | Auth::MovedKeys | Auth::Proxy => methods,
+            // The last of these admits no API key of another tenant.
+            Auth::Keys | Auth::MovedKeys | Auth::Proxy | Auth::Passthrough("rotating") => methods,
             _ => methods + &tenant("a", "gateway", &[newcomer]),
         }
     }
