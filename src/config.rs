@@ -39,7 +39,7 @@ pub(crate) use operation::redelivery::Redelivery;
 pub(crate) use operation::resume::{JournalDeclaration, STORED_BODY_MAX};
 pub use operation::scope_by::Field;
 pub(crate) use operation::scope_by::Source;
-pub(crate) use operation::settings::OperationSettings;
+pub(crate) use operation::settings::{FALLBACK_KEY_HEADER, OperationSettings};
 pub(crate) use operation::stored::{is_stored_by_prefix, is_stored_header};
 pub(crate) use operation::timing::ResponseTiming;
 pub(crate) use policy::admins::Permission;

@@ -78,7 +78,7 @@ func (m *JournaledMiddleware) serve(w http.ResponseWriter, sent *http.Request, n
 		m.middleware.protect(w, r, m.declared(r), next)
 		return
 	case http.MethodPut, http.MethodDelete:
-		if r.Header["Idempotency-Key"] != nil {
+		if r.Header["Idempotency-Key"] != nil || r.Header["X-Idempotency-Key"] != nil {
 			w.Header().Set("Idempotency-Status", "ignored")
 		}
 	}

@@ -14,8 +14,8 @@ use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
 use crate::config::{
-    Field, GatewaySettings, Isolate, KeyScope, Mode, Operation, OperationSettings, Policy, Protect,
-    Rotation, Source,
+    FALLBACK_KEY_HEADER, Field, GatewaySettings, Isolate, KeyScope, Mode, Operation,
+    OperationSettings, Policy, Protect, Rotation, Source,
 };
 use crate::problem::Code;
 
@@ -134,6 +134,9 @@ struct Header {
     /// The fields that may hold the key instead of a header.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     key_from: Vec<String>,
+    /// The header that holds the key of a request without any other.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fallback: Option<String>,
     required: bool,
     key_max_bytes: usize,
     quoted: bool,
@@ -389,6 +392,8 @@ impl Header {
             names: headers.iter().filter(|_| !natural).map(spelled).collect(),
             natural_key: operation.keys.natural.iter().map(member).collect(),
             key_from: operation.keys.client.iter().map(Source::to_string).collect(),
+            fallback: (operation.has_fallback_header && !natural)
+                .then(|| spelled(&FALLBACK_KEY_HEADER)),
             required: *required || natural,
             key_max_bytes: match natural_key.as_slice() {
                 [] => *key_max,

@@ -211,7 +211,7 @@ impl Gateway {
         let (upstream, caller) = (self.upstream(matched), self.caller(client, None, operation));
         let (style, ignored) = (operation.style, pass.ignores_key());
         let has_observed_key =
-            pass.reason == Reason::Observed && brings_key(&head.headers, &operation.headers);
+            pass.reason == Reason::Observed && brings_key(&head.headers, operation);
         let mut response =
             passthrough::pass(upstream, head, body, &caller, style, ignored, watch).await;
         if has_observed_key {

@@ -21,7 +21,7 @@ pub(crate) fn key_receipt(
     operation: &OperationSettings,
 ) -> Option<(HeaderName, HeaderValue)> {
     if !operation.natural_key.is_empty() {
-        return brings_key(headers, &operation.headers).then_some((STATUS, IGNORED));
+        return brings_key(headers, operation).then_some((STATUS, IGNORED));
     }
     let key = operation.echo_key.then(|| sent_key(headers, operation))?;
     key.ok().map(|key| (KEY, key.raw))
@@ -36,7 +36,7 @@ pub(crate) fn refuse_hidden(
     let essential = |name: &HeaderName| {
         let mut compared = operation.fingerprint.headers();
         ESSENTIAL.contains(name)
-            || operation.headers.contains(name)
+            || operation.reads_key_in(name)
             || scopes(name)
             || compared.any(|compared| name == compared)
     };

@@ -14,6 +14,7 @@ mod compression;
 mod cors;
 mod expect;
 mod fairness;
+mod fallback_header;
 mod field_keys;
 mod fingerprint;
 mod graphql;
@@ -57,7 +58,7 @@ pub(in crate::gateway) fn policy(operations: &str) -> Policy {
          credentials = [{{ name = \"web\", api_key_sha256 = \"{API_KEY_SHA256}\", \
          use = [\"gateway\"] }}]\n",
     );
-    match Policy::parse(Path::new("policy.toml"), &text) {
+    match Policy::parse_at_startup(Path::new("policy.toml"), &text) {
         Ok((policy, _)) => policy,
         Err(refused) => panic!("{refused:?}"),
     }

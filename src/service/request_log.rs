@@ -100,7 +100,7 @@ pub(crate) fn note_route(matched: &RouteMatch<'_>, headers: &HeaderMap) {
             notes.operation = Some(operation.name.clone());
             notes.route = operation.route.as_ref().map(|route| route.path().to_owned());
         }
-        let mut keys = operation.headers.iter().filter_map(|name| headers.get(name));
+        let mut keys = operation.key_headers().filter_map(|name| headers.get(name));
         notes.id_is_key |= keys.any(|key| Some(key) == headers.get(REQUEST_ID));
     });
 }

@@ -237,7 +237,9 @@ where
         }
         request.headers_mut().remove(JOURNAL);
         let mut added = HeaderMap::new();
-        let is_keyed = request.headers().contains_key("idempotency-key");
+        let is_keyed = ["idempotency-key", "x-idempotency-key"]
+            .into_iter()
+            .any(|name| request.headers().contains_key(name));
         if is_keyed && matches!(*request.method(), Method::PUT | Method::DELETE) {
             added.insert("idempotency-status", HeaderValue::from_static("ignored"));
         }

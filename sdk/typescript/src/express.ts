@@ -108,7 +108,8 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
       track(protocol, () => protect(protocol, settings, exchange)).catch(next);
       return;
     }
-    const isIgnored = ["PUT", "DELETE"].includes(req.method) && "idempotency-key" in req.headers;
+    const isKeyed = "idempotency-key" in req.headers || "x-idempotency-key" in req.headers;
+    const isIgnored = ["PUT", "DELETE"].includes(req.method) && isKeyed;
     if (isIgnored && !res.headersSent) res.setHeader("idempotency-status", "ignored");
     proceed(req, res, next);
   };

@@ -211,6 +211,7 @@ type FeatureVersionView = {
 
 type HeaderTerms = {
   echoed: boolean;
+  fallback?: string | null;
   key_from?: Array<string>;
   key_max_bytes: number;
   names: Array<string>;

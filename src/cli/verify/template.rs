@@ -133,7 +133,7 @@ impl<'a> Template<'a> {
         let accepted = &self.settings.headers;
         let has_choice = accepted.len() > 1
             && self.settings.keys.natural.is_empty()
-            && self.sample().is_some_and(|sample| brings_key(sample.headers(), accepted));
+            && self.sample().is_some_and(|sample| brings_key(sample.headers(), &self.settings));
         if has_choice { accepted.clone() } else { Vec::new() }
     }
 

@@ -16,7 +16,7 @@ use cluster::meta::PolicyDocument;
 use super::document::{ApiKeyChange, HomeChange};
 use super::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory};
 use crate::config::{
-    AuthOptions, ForwardTenant, Mode, Operation, OperationSettings, Policy,
+    AuthOptions, FALLBACK_KEY_HEADER, ForwardTenant, Mode, Operation, OperationSettings, Policy,
     Protect, Route, RouteMatch, TenantBlocks,
 };
 
@@ -371,6 +371,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         // Compared below through its accessor, for which an empty list equals no list.
         former_names: _,
         keys,
+        has_fallback_header,
         is_key_scoped,
         scope_by,
         callers,
@@ -392,7 +393,10 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         resume: _,
         digest: _,
     } = old;
+    // An added field takes precedence over the fallback header.
+    let keeps_fallback = keys.client == new.keys.client && new.reads_key_in(&FALLBACK_KEY_HEADER);
     keys.are_kept_by(&new.keys)
+        && (!has_fallback_header || keeps_fallback)
         && old.former_names() == new.former_names()
         && old.names_by_graphql() == new.names_by_graphql()
         // A protocol with an envelope (JSON-RPC) passes notifications through. Switching to it

@@ -55,11 +55,14 @@ fn kept<'a>(before: &str, after: &str, operations: &[&'a str]) -> Vec<&'a str> {
 
 #[test]
 fn settings_that_do_not_name_records_keep_nothing() {
-    let before = operation("POST /a/{id}", "name = 'a'\nkey_from = ['query:k']");
+    let settings = "name = 'a'\nkey_from = ['query:k']\nheaders = ['Idempotency-Key']";
+    let before = operation("POST /a/{id}", settings);
     for after in [
         before.replace("{id}", "{other}"),
         before.replace("['query:k']", "['form:k', 'query:k']"),
-        format!("{before}lease = '20s'\nrequired = true\nheaders = ['Idempotency-Key', 'X-Key']"),
+        before.replace("'Idempotency-Key'", "'Idempotency-Key', 'X-Key'"),
+        before.replace("headers = ['Idempotency-Key']", ""),
+        format!("{before}lease = '20s'\nrequired = true"),
         format!("rate_limit = {{ per_second = 1 }}\n{before}"),
         before.clone() + &tenant("new", "web", "a"),
     ] {
@@ -82,6 +85,9 @@ fn changed_operation_is_kept_and_no_other() {
         with("name = 'a'\nscope_by = ['host']"),
         with("name = 'a'\nnatural_key = ['/id']"),
         with("name = 'a'\nheaders = ['X-Key']"),
+        // These two take keys away from the fallback header.
+        with("name = 'a'\nheaders = ['Idempotency-Key']"),
+        with("name = 'a'\nkey_from = ['query:k']"),
         with("name = 'a'\ntenant = 'guests'"),
         before.replace("/a/{id}", "/a/{id}/x"),
         before.clone() + &operation("POST /a/7", "name = 'narrow'"),
@@ -321,6 +327,27 @@ fn precedent_compares_everything_that_identifies_a_request_to_the_api() {
         let found = precedent(&before, &pay(&[after, lookup].concat()));
         assert_eq!((found.keeps_key, found.lookup), expected, "{before}");
     }
+}
+
+#[test]
+fn only_the_scheme_before_the_upgrade_leaves_long_tokens_to_passthrough() {
+    let text = "[auth.jwt]\nissuer = 'i'\naudience = 'a'\ntenant = 't'\n\
+                jwks_url = 'https://id.example/keys'\n\
+                [auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'\n";
+    let document = PolicyDocument { text: text.to_owned(), version: 1, ..Default::default() };
+    let load = |it: &NamingHistory| policy(text).with_former_namings(&it.encode(), Path::new(FILE));
+    let passed = Some(NO_BOUNDARY);
+    let mut history = NamingHistory { merged_at: passed, ranked_at: passed, ..Default::default() };
+
+    history.keep_every_operation(&load(&history), &document);
+    history.long_tokens_at = passed;
+    history.keep_every_operation(&load(&history), &document);
+
+    let active = load(&history);
+    assert!(!active.auth_options.skips_long_tokens);
+    let former = active.former.policies().iter();
+    let are_alike = Vec::from_iter(former.map(|it| identifies_alike(&it.policy, &active)));
+    assert_eq!(are_alike, [true, false]);
 }
 
 #[test]

@@ -53,7 +53,7 @@ fn unread_suggestion(policy: &Policy, endpoint: &Endpoint) -> Option<String> {
     let is_decided = settings.required
         || settings.is_exempt
         || !(settings.keys.client.is_empty() && settings.keys.natural.is_empty())
-        || headers.any(|name| settings.headers.iter().any(|own| own == name));
+        || headers.any(|name| settings.reads_key_in(name));
     (!is_decided).then(|| format!("{}: {}", endpoint.label, advice(first)))
 }
 
@@ -98,7 +98,7 @@ fn route_gap(policy: &Policy, endpoint: &Endpoint, route: &Route) -> Option<(Sev
         let setting = if settings.is_exempt { "protect = false" } else { "mode = \"shadow\"" };
         return Some((Severity::Warning, format!("its operation has {setting}")));
     }
-    let header = key.headers.iter().find(|it| !settings.headers.iter().any(|own| own == &***it));
+    let header = key.headers.iter().find(|it| !settings.reads_key_in(it));
     let read: Vec<_> = settings.keys.client.iter().map(ToString::to_string).collect();
     let field = key.fields.iter().find(|it| !read.contains(it));
     let (name, setting) = header.zip(Some("headers")).or(field.zip(Some("key_from")))?;

@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use axum::response::Response;
+use http::HeaderName;
 use protocol::policy::Effect;
 use protocol::record::OnUnknown;
 
@@ -24,6 +25,9 @@ use crate::config::{Field, Operation, Route, SettingsDigest};
 use crate::problem::Problem;
 use crate::protocols::Protocol;
 
+/// The header that holds the key of a request without any other, unless `headers` is set.
+pub(crate) static FALLBACK_KEY_HEADER: HeaderName = HeaderName::from_static("x-idempotency-key");
+
 /// The settings of one operation, or of `[defaults]`. New settings belong here.
 #[derive(Clone, Debug)]
 pub(crate) struct OperationSettings {
@@ -37,6 +41,8 @@ pub(crate) struct OperationSettings {
     pub(crate) is_exempt: bool,
     /// `natural_key` and `key_from`.
     pub(crate) keys: KeyFields,
+    /// Whether it reads [`FALLBACK_KEY_HEADER`].
+    pub(crate) has_fallback_header: bool,
     /// Whether the derived key is the same for every generation (`forward.key = "scoped"`).
     pub(crate) is_key_scoped: bool,
     pub(crate) scope_by: Vec<Source>,
@@ -80,6 +86,16 @@ impl OperationSettings {
         !self.is_exempt && !self.is_observed()
     }
 
+    /// Every header that may hold the key, in order of precedence.
+    pub(crate) fn key_headers(&self) -> impl Iterator<Item = &HeaderName> {
+        self.headers.iter().chain(self.has_fallback_header.then_some(&FALLBACK_KEY_HEADER))
+    }
+
+    /// Whether `name` is one of the [key headers](Self::key_headers).
+    pub(crate) fn reads_key_in(&self, name: &(impl AsRef<str> + ?Sized)) -> bool {
+        self.key_headers().any(|own| own == name.as_ref())
+    }
+
     /// Whether a request that may have run can be sent again, because the API knows its key.
     pub(crate) fn relies_on_forwarded_key(&self) -> bool {
         let releases_failure = || {
@@ -114,7 +130,11 @@ impl OperationSettings {
         let (body_rules, echo) = (BodyRules::read(section), EchoHeaders::read(section));
         let resume_options = resume::read_options(section);
         let money = section.flag("money").is_some_and(|money| money.value);
+        // The strict profile would refuse the bare keys that clients send in the fallback header.
+        let has_usual_header =
+            view.as_ref().is_some_and(|it| it.headers == ["idempotency-key"] && !it.quoted_keys);
         let settings = Self {
+            has_fallback_header: has_usual_header && !section.has("headers"),
             lacks_references: money && !section.has("references") && !section.has("natural_key"),
             body_rules,
             echo,

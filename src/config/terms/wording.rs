@@ -89,12 +89,15 @@ fn key(operation: &OperationTerms) -> String {
     }
     let places = header.names.iter().map(|name| format!("the header {}", code(name)));
     let places = places.chain(header.key_from.iter().map(|field| code(field)));
+    let fallback = header.fallback.as_ref();
+    let fallback = fallback.map(|name| format!(" Without that, {} is read.", code(name)));
     format!(
-        "It is {}, and has at most {} bytes. Send it in {}{}.{}",
+        "It is {}, and has at most {} bytes. Send it in {}{}.{}{}",
         if header.required { "required" } else { "optional" },
         header.key_max_bytes,
         places.collect::<Vec<_>>().join(" or "),
         if header.quoted { ", in quotes (RFC 9651)" } else { "" },
+        fallback.unwrap_or_default(),
         if header.echoed { " The response repeats it in `Idempotency-Key`." } else { "" },
     )
 }

@@ -13,7 +13,7 @@ use crate::service::naming::key::brings_key;
 
 /// Whether a request has a key or must have one, whatever its body holds.
 pub(super) fn is_keyed(settings: &OperationSettings, headers: &HeaderMap) -> bool {
-    brings_key(headers, &settings.headers) || settings.required || !settings.natural_key.is_empty()
+    brings_key(headers, settings) || settings.required || !settings.natural_key.is_empty()
 }
 
 impl Routed<'_> {
@@ -66,20 +66,23 @@ impl Routed<'_> {
     /// Whether a request that passes for this reason has a key header, which its client relies on.
     pub(in crate::gateway) fn ignores_header(&self, reason: Reason) -> bool {
         let headers = &self.head.headers;
-        let has_own = || brings_key(headers, &self.route.settings.headers);
+        let has_own = || brings_key(headers, self.route.settings);
         match reason {
             Reason::Method if self.head.method.is_safe() => false,
             Reason::Method => has_own() || headers.contains_key(KEY) || self.has_key_of_path(),
             Reason::Route => has_own(),
             Reason::Observed => false,
-            Reason::Keyless | Reason::Harmless | Reason::Unprotectable => headers.contains_key(KEY),
+            Reason::Keyless | Reason::Harmless | Reason::Unprotectable => {
+                let reads_fallback = self.route.settings.has_fallback_header;
+                headers.contains_key(KEY) || (reads_fallback && has_own())
+            }
         }
     }
 
     /// Whether the request has the key header of an operation on its path.
     fn has_key_of_path(&self) -> bool {
-        let operations = self.policy.operations().iter();
-        let keyed = operations.filter(|it| brings_key(&self.head.headers, &it.headers));
+        let operations = self.policy.listed();
+        let keyed = operations.filter(|it| brings_key(&self.head.headers, it));
         let mut routes = keyed.filter_map(|operation| operation.route.as_ref());
         let path = LazyCell::new(|| RequestPath::new(self.path));
         routes.any(|route| route.matches(route.method(), &path))

@@ -17,7 +17,7 @@ impl Routed<'_> {
         let Self { route, head, .. } = *self;
         let Some(other) = self.enforced(route.lookalikes.without_parameters) else { return Ok(()) };
 
-        let has_key = brings_key(&head.headers, &other.headers);
+        let has_key = brings_key(&head.headers, other);
         let loses_protection = coverage != Coverage::Protected
             || (other.separates_callers() && !can_stand_in(route.settings, other));
         if has_key && loses_protection {
@@ -32,7 +32,7 @@ impl Routed<'_> {
         let Some(other) = self.enforced(route.lookalikes.with_slashes) else { return Ok(()) };
 
         let reads_fields = !(other.keys.client.is_empty() && other.keys.natural.is_empty());
-        let may_have_key = reads_fields || brings_key(&head.headers, &other.headers);
+        let may_have_key = reads_fields || brings_key(&head.headers, other);
         let loses_protection = coverage != Coverage::Protected
             || (protects_more(other, route.settings) && !can_stand_in(route.settings, other));
         if may_have_key && loses_protection {

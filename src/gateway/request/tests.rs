@@ -1,8 +1,7 @@
 use http::Request;
 
 use super::*;
-use crate::config::Operation;
-use crate::gateway::tests::operation;
+use crate::gateway::tests::settings;
 use crate::problem::Code;
 
 fn head(request: http::request::Builder) -> Parts {
@@ -15,11 +14,12 @@ fn a_key_is_found_in_any_accepted_header() {
     let with = |name: &'static str, value: &'static str| {
         head(Request::post("/").header(name, value)).headers
     };
-    let operation = Operation { headers: accepted.to_vec(), ..operation() };
+    let mut operation = settings();
+    operation.view.headers = accepted.to_vec();
     let sent = sent_key(&with("x-key", "\"a b\""), &operation).unwrap();
     assert_eq!((sent.key.as_str(), sent.raw.as_bytes()), ("a b", &b"\"a b\""[..]));
-    assert!(brings_key(&with("x-key", ""), &accepted));
-    assert!(!brings_key(&with("x-other", "k"), &accepted));
+    assert!(brings_key(&with("x-key", ""), &operation));
+    assert!(!brings_key(&with("x-other", "k"), &operation));
     let missing = sent_key(&with("x-other", "k"), &operation).unwrap_err();
     assert_eq!(missing.code(), Code::KeyMissing);
     let malformed = sent_key(&with("x-key", ""), &operation).unwrap_err();
@@ -28,7 +28,8 @@ fn a_key_is_found_in_any_accepted_header() {
 
 #[test]
 fn an_operation_may_take_quoted_keys_only() {
-    let operation = Operation { quoted_keys: true, ..operation() };
+    let mut operation = settings();
+    operation.view.quoted_keys = true;
     let sent = |value: &'static str| {
         let headers = head(Request::post("/").header("idempotency-key", value)).headers;
         sent_key(&headers, &operation).map(|sent| sent.key.as_str().to_owned())

@@ -159,7 +159,7 @@ pub(super) fn passthrough(subject: Subject<'_>, added: &[CredentialSource]) -> O
 /// The headers and cookies of a request that may identify its caller.
 fn credentials(subject: Subject<'_>, headers: &HeaderMap) -> Vec<CredentialSource> {
     let names = headers.keys().filter(|name| {
-        let is_key = subject.settings.headers.contains(name);
+        let is_key = subject.settings.reads_key_in(name);
         let names_nobody = is_key || is_forgery_token(name.as_str());
         **name != COOKIE && is_credential(name, subject.policy) && !names_nobody
     });

@@ -207,11 +207,11 @@ pub(crate) fn ignored_key(method: &str) -> Entry {
 
 fn misspelled_key(subject: Subject<'_>, header: &str) -> Option<Entry> {
     let settings = subject.settings;
-    if settings.required || settings.headers.iter().any(|name| name == header) {
+    if settings.required || settings.reads_key_in(header) {
         return None;
     }
 
-    let headers = list(settings.headers.iter().map(HeaderName::as_str).chain(["NAME"]));
+    let headers = list(settings.key_headers().map(HeaderName::as_str).chain(["NAME"]));
     let mut remedy = format!(
         "Do your own clients send that header, with a new value for each action and the same one \
          in each retry? If so, set headers = {headers} in the route's [[operation]], with the \
@@ -233,7 +233,7 @@ fn misspelled_key(subject: Subject<'_>, header: &str) -> Option<Entry> {
 
 fn keyless_payment(subject: Subject<'_>, header: Option<&str>) -> Option<Entry> {
     let settings = subject.settings;
-    let reads_header = header.is_some_and(|header| settings.headers.iter().any(|it| it == header));
+    let reads_header = header.is_some_and(|header| settings.reads_key_in(header));
     if !settings.money || settings.required || !settings.keys.natural.is_empty() || reads_header {
         return None;
     }

@@ -39,7 +39,7 @@ fn setting_of(remedy: &str) -> &str {
 fn each_question_spells_out_a_valid_setting_that_ends_its_advice() {
     let base = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'\n\
         [defaults]\nmoney = true\n";
-    let misspelled = Symptom::MisspelledKey { header: "x-idempotency-key".to_owned() };
+    let misspelled = Symptom::MisspelledKey { header: "idempotency-token".to_owned() };
     for (symptom, measure, expected) in [
         (LOCKED, 0, r#"store = { "409" = "release" }"#),
         (Symptom::Unrouted, 0, r#"store = { "404" = "release" }"#),
@@ -56,7 +56,7 @@ fn each_question_spells_out_a_valid_setting_that_ends_its_advice() {
         (Symptom::JsonRpcId, 0, r#"profile = "json-rpc""#),
         (Symptom::NoReferences, 0, r#"references = ["/FIELD"]"#),
         (Symptom::KeylessPayment, 0, "required = true"),
-        (misspelled, 0, r#"headers = ["idempotency-key", "NAME"]"#),
+        (misspelled, 0, r#"headers = ["idempotency-key", "x-idempotency-key", "NAME"]"#),
         (Symptom::UnlistedCredential { sent: Vec::new() }, 0, r#"tenant = "app""#),
     ] {
         let before = policy(base);
@@ -65,7 +65,7 @@ fn each_question_spells_out_a_valid_setting_that_ends_its_advice() {
         assert_eq!((setting_of(&entry.remedy), entry.lines), (expected, None));
         assert!(entry.condition.contains(" See docs/"), "{}", entry.condition);
 
-        let setting = expected.replace("NAME", "X-Idempotency-Key");
+        let setting = expected.replace("NAME", "Idempotency-Token");
         let after = format!("{base}[[operation]]\nmatch = 'POST /orders/{{n}}/pay'\n{setting}");
         assert!(ledger.advice(&policy(&after)).is_empty(), "{setting}");
     }

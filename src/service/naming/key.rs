@@ -4,7 +4,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::IdempotencyKey;
 use protocol::key::{KeyError, Malformed, is_quoted};
 
-use crate::config::{Operation, RouteMatch, Source};
+use crate::config::{FALLBACK_KEY_HEADER, Operation, OperationSettings, RouteMatch, Source};
 use crate::problem::{Code, Problem};
 use crate::service::claim_input::HttpRequest;
 
@@ -15,6 +15,8 @@ pub(crate) struct SentKey {
     pub(crate) key: IdempotencyKey,
     /// The original header value.
     pub(crate) raw: HeaderValue,
+    /// Whether it is from the fallback header.
+    pub(crate) is_fallback: bool,
 }
 
 impl SentKey {
@@ -29,8 +31,21 @@ impl SentKey {
 }
 
 /// Whether a key header is present, valid or not.
-pub(crate) fn brings_key(headers: &HeaderMap, accepted: &[HeaderName]) -> bool {
-    accepted.iter().any(|name| headers.contains_key(name))
+pub(crate) fn brings_key(headers: &HeaderMap, operation: &OperationSettings) -> bool {
+    operation.key_headers().any(|name| headers.contains_key(name))
+}
+
+/// Whether only the fallback header can hold the key, apart from a field.
+fn needs_fallback(headers: &HeaderMap, operation: &OperationSettings) -> bool {
+    brings_key(headers, operation) && !operation.headers.iter().any(|it| headers.contains_key(it))
+}
+
+/// The headers from which the operation takes the key of this request.
+fn read_headers<'a>(headers: &HeaderMap, operation: &'a OperationSettings) -> &'a [HeaderName] {
+    match needs_fallback(headers, operation) {
+        true => std::slice::from_ref(&FALLBACK_KEY_HEADER),
+        false => &operation.headers,
+    }
 }
 
 /// Parses the key from the operation's key headers.
@@ -38,8 +53,11 @@ pub(crate) fn brings_key(headers: &HeaderMap, accepted: &[HeaderName]) -> bool {
 /// # Errors
 ///
 /// Fails if the key is missing or invalid. An invalid key is never silently ignored.
-pub(crate) fn sent_key(headers: &HeaderMap, operation: &Operation) -> Result<SentKey, Problem> {
-    let accepted = &operation.headers;
+pub(crate) fn sent_key(
+    headers: &HeaderMap,
+    operation: &OperationSettings,
+) -> Result<SentKey, Problem> {
+    let accepted = read_headers(headers, operation);
     let lines = |name| headers.get_all(name).iter().map(HeaderValue::as_bytes);
     let key = IdempotencyKey::from_headers(accepted.iter().map(lines), operation.key_max)?;
     if operation.quoted_keys && !accepted.iter().flat_map(lines).all(is_quoted) {
@@ -47,7 +65,9 @@ pub(crate) fn sent_key(headers: &HeaderMap, operation: &Operation) -> Result<Sen
     }
     let raw = accepted.iter().find_map(|name| headers.get(name));
     match (key, raw) {
-        (Some(key), Some(raw)) => Ok(SentKey { key, raw: raw.clone() }),
+        (Some(key), Some(raw)) => {
+            Ok(SentKey { key, raw: raw.clone(), is_fallback: needs_fallback(headers, operation) })
+        }
         _ => {
             let names: Vec<_> = accepted.iter().map(HeaderName::as_str).collect();
             let detail = format!("missing idempotency key; set the header {}", names.join(" or "));
@@ -65,12 +85,14 @@ pub(crate) fn header_key(
     headers: &HeaderMap,
     route: &RouteMatch<'_>,
 ) -> Result<Option<SentKey>, Problem> {
-    let keys = &route.settings.keys;
-    let is_expected = keys.client.is_empty() || brings_key(headers, &route.settings.headers);
-    (keys.natural.is_empty() && is_expected).then(|| sent_key(headers, route.settings)).transpose()
+    let (operation, keys) = (route.settings, &route.settings.keys);
+    let has_own = || brings_key(headers, operation) && !needs_fallback(headers, operation);
+    let is_expected = keys.client.is_empty() || has_own();
+    (keys.natural.is_empty() && is_expected).then(|| sent_key(headers, operation)).transpose()
 }
 
-/// Combines the key in the headers with the one in the `key_from` fields.
+/// Combines the key in the headers with the one in the `key_from` fields. A field takes precedence
+/// over the fallback header, which has never had to agree with it.
 ///
 /// # Errors
 ///
@@ -89,7 +111,10 @@ pub(crate) fn client_key(
         (Some(header), _) => Ok(header),
         (None, Some(key)) => {
             let raw = key.to_header(operation.quoted_keys).try_into();
-            Ok(SentKey { key, raw: raw.expect("a key is printable ASCII") })
+            Ok(SentKey { key, raw: raw.expect("a key is printable ASCII"), is_fallback: false })
+        }
+        (None, None) if brings_key(&request.headers, operation) => {
+            sent_key(&request.headers, operation)
         }
         (None, None) => {
             let names: Vec<_> = fields.iter().map(Source::to_string).collect();

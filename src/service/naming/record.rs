@@ -9,7 +9,7 @@ use protocol::{Fingerprint, RecordName, Scope};
 use super::call::Call;
 use super::key::{client_key, header_key};
 use crate::auth::tenant::{Identity, unnamed_pieces};
-use crate::config::{OperationSettings, Policy, RouteMatch};
+use crate::config::{FALLBACK_KEY_HEADER, OperationSettings, Policy, RouteMatch};
 use crate::problem::Problem;
 use crate::service::claim_input::{Binding, ClaimContent, HttpRequest};
 use crate::service::record_key::RecordKey;
@@ -155,6 +155,8 @@ pub(super) struct RequestKey {
     sub_account: Vec<String>,
     /// For a request: its key as the upstream receives it, unless that is derived.
     raw: Option<Option<HeaderValue>>,
+    /// Whether the client has sent it in the fallback header.
+    is_fallback: bool,
 }
 
 impl RequestKey {
@@ -172,7 +174,7 @@ impl RequestKey {
     /// [`Self::of`] reads.
     pub(super) fn is_read_alike(one: &OperationSettings, other: &OperationSettings) -> bool {
         fn inputs(it: &OperationSettings) -> impl PartialEq {
-            let header = (&it.headers, it.key_max, it.quoted_keys);
+            let header = (&it.headers, it.has_fallback_header, it.key_max, it.quoted_keys);
             let fields =
                 (&it.keys.client, &it.keys.natural, &it.scope_by, it.protocol.nests_json());
             (header, fields, it.forward.derived_key, it.idempotent_downstream, &it.fingerprint)
@@ -182,7 +184,7 @@ impl RequestKey {
 
     pub(super) fn of_call(route: &RouteMatch<'_>, call: &Call) -> Result<Self, Problem> {
         let key = call.key(route)?;
-        Ok(Self { key, sub_account: call.sub_account(route)?, raw: None })
+        Ok(Self { key, sub_account: call.sub_account(route)?, raw: None, is_fallback: false })
     }
 
     pub(super) fn of_request(
@@ -194,12 +196,12 @@ impl RequestKey {
         let sub_account = request.sub_account(route.settings)?;
         if !natural.is_empty() {
             let key = RecordKey::Natural(request.natural_key(route.settings)?);
-            return Ok(Self { key, sub_account, raw: Some(None) });
+            return Ok(Self { key, sub_account, raw: Some(None), is_fallback: false });
         }
         let sent = client_key(sent, request, route)?;
-        let key = RecordKey::Sent(sent.key.clone());
+        let (key, is_fallback) = (RecordKey::Sent(sent.key.clone()), sent.is_fallback);
         let raw = (!operation.forward.derived_key).then(|| sent.raw(operation));
-        Ok(Self { key, sub_account, raw: Some(raw) })
+        Ok(Self { key, sub_account, raw: Some(raw), is_fallback })
     }
 
     /// Names the record of `caller`, in the shard set `home`.
@@ -212,7 +214,8 @@ impl RequestKey {
         let scope = caller.scope(route, self.sub_account.clone());
         let name = self.key.name(&Scope { home: home.map(str::to_owned), ..scope });
         let derived = || {
-            let (name, headers) = (name.clone(), route.operation.headers.clone());
+            let (name, mut headers) = (name.clone(), route.operation.headers.clone());
+            headers.extend(self.is_fallback.then(|| FALLBACK_KEY_HEADER.clone()));
             match route.settings.is_key_scoped {
                 true => ForwardedKey::Scoped { name, headers },
                 false => ForwardedKey::Derived { name, headers },

@@ -9,7 +9,9 @@ use super::candidates::FormerKeys;
 use super::key::brings_key;
 use super::readings;
 use super::record::Subject;
-use crate::config::{Field, Mode, OperationSettings, Policy, RouteMatch, Source};
+use crate::config::{
+    FALLBACK_KEY_HEADER, Field, Mode, OperationSettings, Policy, RouteMatch, Source,
+};
 use crate::service::claim_input::HttpRequest;
 use crate::service::field_key::may_be_in_body;
 
@@ -30,7 +32,10 @@ pub(crate) fn former_input(policy: &Policy, request: &HttpRequest) -> Option<For
         return None;
     }
     if policy.former.unreadable.is_some() {
-        return request.headers.contains_key("idempotency-key").then_some(FormerInput::Head);
+        let headers = &request.headers;
+        let has_key =
+            headers.contains_key("idempotency-key") || headers.contains_key(&FALLBACK_KEY_HEADER);
+        return has_key.then_some(FormerInput::Head);
     }
     let inputs = protecting(policy, request).filter_map(|route| {
         let (settings, keys) = (route.settings, &route.settings.keys);
@@ -40,7 +45,7 @@ pub(crate) fn former_input(policy: &Policy, request: &HttpRequest) -> Option<For
         };
         let natural = keys.natural.iter().filter(|it| it.field().is_some());
         let may_have_key = if keys.natural.is_empty() {
-            brings_key(&request.headers, &settings.headers) || keys.client.iter().any(is_possible)
+            brings_key(&request.headers, settings) || keys.client.iter().any(is_possible)
         } else {
             natural.clone().all(is_possible)
         };

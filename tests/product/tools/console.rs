@@ -58,7 +58,7 @@ fn pages_are_accessible_work_by_keyboard_and_show_markup_as_text() {
         let keyed = [("idempotency-key", "k")];
         http::send(gateway, Method::PUT, "/messages/7", &keyed, "").await.unwrap();
         Order::new("usual").path("/orders?status=200").deliver(gateway).await;
-        let misspelled = [("x-idempotency-key", "k")];
+        let misspelled = [("idempotency-token", "k")];
         http::send(gateway, Method::POST, "/typo", &misspelled, "").await.unwrap();
         Order::new("slow").path("/slow?delay=1100").deliver(gateway).await;
         browser.run(&[cluster.api(0)]).await;

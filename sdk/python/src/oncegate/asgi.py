@@ -44,6 +44,7 @@ Caller = str | int | UUID | None
 
 _JOURNAL = HEADER.encode()
 _GRANT_HEADERS = (b"idempotency-fence", b"idempotency-attempt", _JOURNAL)
+_KEY_HEADERS = (b"idempotency-key", b"x-idempotency-key")
 _NOTHING_SENT = {
     "status": 503,
     "headers": [("retry-after", "1"), ("idempotency-outcome", "retryable")],
@@ -186,7 +187,8 @@ class IdempotencyMiddleware:
         scope[SLOT] = RequestSlot(None)
         if scope["method"] in ("POST", "PATCH"):
             return await self._protect(scope, outer, incoming, receive, send)
-        if scope["method"] in ("PUT", "DELETE") and b"idempotency-key" in dict(scope["headers"]):
+        is_keyed = any(name in _KEY_HEADERS for name, _ in scope["headers"])
+        if scope["method"] in ("PUT", "DELETE") and is_keyed:
             send = _adding(send, [(b"idempotency-status", b"ignored")])
         with slot_of(scope).active():
             await self.app(scope, receive, send)

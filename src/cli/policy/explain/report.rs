@@ -10,7 +10,9 @@ use protocol::record::{OnUnknown, Retention};
 use serde::Serialize;
 
 use crate::cli::output::wrap;
-use crate::config::{CallerKind, KeyScope, OperationSettings, Policy, ReplayMode, duration_text};
+use crate::config::{
+    CallerKind, FALLBACK_KEY_HEADER, KeyScope, OperationSettings, Policy, ReplayMode, duration_text,
+};
 use crate::gateway::dry_run::{DryRun, Identification, Reason, Verdict};
 use crate::problem::{Code, Problem};
 use crate::service::naming::ForwardedKey;
@@ -184,7 +186,9 @@ fn key(run: &DryRun<'_>, value: Option<&str>) -> String {
         let headers = settings.headers.iter().map(|name| format!("the header {name}"));
         let fields = settings.keys.client.iter().map(|name| format!("the field {name}"));
         let need = if settings.required { "required" } else { "optional" };
-        format!("The key is {need}, and comes from {}.", join(headers.chain(fields), " or "))
+        let fallback = settings.has_fallback_header.then(|| format!("else {FALLBACK_KEY_HEADER}"));
+        let places = join(headers.chain(fields).chain(fallback), " or ");
+        format!("The key is {need}, and comes from {places}.")
     } else {
         format!("The key is built from {}.", join(&settings.keys.natural, " and "))
     };

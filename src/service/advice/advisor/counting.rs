@@ -39,7 +39,7 @@ impl Advisor {
 
     /// A request arrives that is to be protected, or to be refused.
     pub(crate) fn received(&self, sent: &HeaderMap) {
-        let has_key = brings_key(sent, &self.settings.headers) || self.reads_key_from_fields();
+        let has_key = brings_key(sent, &self.settings) || self.reads_key_from_fields();
         self.count(|counts| {
             counts.requests += 1;
             counts.keyed += u64::from(has_key);
@@ -191,7 +191,7 @@ impl Advisor {
             return;
         }
 
-        let Some(key) = self.settings.headers.iter().find_map(|name| sent.get(name)) else {
+        let Some(key) = self.settings.key_headers().find_map(|name| sent.get(name)) else {
             return;
         };
         let fingerprint = &claim.print.fingerprint.digest;

@@ -36,7 +36,11 @@ const EXPECTED: [(&str, &str, &str); 10] = [
     ("POST /rpc", "json-rpc-id", r#"profile = "json-rpc""#),
     ("POST /service", "unlisted-credential", r#""cookie:sessionid", "header:NAME"]"#),
     ("POST /slow", "slow-response", r#"answer_within = "10s""#),
-    ("POST /typo", "misspelled-key", r#"headers = ["idempotency-key", "NAME"]"#),
+    (
+        "POST /typo",
+        "misspelled-key",
+        r#"headers = ["idempotency-key", "x-idempotency-key", "NAME"]"#,
+    ),
 ];
 
 fn events(pause: Duration) -> Reply {
@@ -86,7 +90,7 @@ async fn send_misfits(gateway: SocketAddr) {
     }
     for (method, path, headers) in [
         (Method::PUT, "/messages", [LIVE, ("idempotency-key", "hunter2")]),
-        (Method::POST, "/typo", [LIVE, ("x-idempotency-key", "hunter2")]),
+        (Method::POST, "/typo", [LIVE, ("idempotency-token", "hunter2")]),
         (Method::POST, "/service", [("x-api-key", "hunter2"), ("idempotency-key", "k")]),
     ] {
         send(gateway, method, path, &headers, "").await.unwrap();
@@ -157,7 +161,7 @@ fn cluster_asks_questions_whose_settings_cure_the_routes() {
             |route| ["POST /import", "PUT /messages", "POST /service"].contains(&route);
         let cured = EXPECTED.into_iter().filter(|(route, ..)| !has_other_cure(route));
         let tables = Vec::from_iter(cured.map(|(route, _, setting)| {
-            let setting = setting.replace("NAME", "X-Idempotency-Key");
+            let setting = setting.replace("NAME", "Idempotency-Token");
             format!("[[operation]]\nmatch = '{route}'\n{setting}")
         }));
         apply(&cluster, &with_admin(&first_policy(&[LISTED, &tables.join("\n")].concat()))).await;

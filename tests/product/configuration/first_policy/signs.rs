@@ -14,7 +14,7 @@ fn requests_that_the_policy_does_not_fit_are_counted_and_logged() {
     run(async {
         let (_, cluster) = start(BY_ID).await;
         for _ in 0..5 {
-            let misspelled = [LIVE, ("x-idempotency-key", "k")];
+            let misspelled = [LIVE, ("idempotency-token", "k")];
             send(cluster.gateway(0), Method::POST, "/a", &misspelled, "").await.unwrap();
             post(&cluster, "/a", "k", &[("x-service-key", "1")]).await;
             post(&cluster, "/a", "k", &[("cookie", "sessionid=user")]).await;

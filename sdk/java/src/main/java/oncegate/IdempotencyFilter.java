@@ -126,7 +126,9 @@ public final class IdempotencyFilter implements Filter {
       protect(new BufferedRequest(original, response), response, chain);
       return;
     }
-    if (Set.of("PUT", "DELETE").contains(method) && original.getHeader("Idempotency-Key") != null) {
+    boolean isKeyed = original.getHeader("Idempotency-Key") != null
+        || original.getHeader("X-Idempotency-Key") != null;
+    if (Set.of("PUT", "DELETE").contains(method) && isKeyed) {
       response.setHeader("Idempotency-Status", "ignored");
     }
     chain.doFilter(new GrantHeadersRequest(original), response);
