@@ -57,7 +57,7 @@ pub(crate) use route::{
 };
 pub use route::{Route, RouteError};
 pub use route_match::RouteMatch;
-pub(crate) use route_match::sub_account_of;
+pub(crate) use route_match::{REDIRECT_MARKER, sub_account_of};
 pub use syntax::diagnostic::{ConfigError, Diagnostic, Severity};
 pub(crate) use syntax::duration::{duration_text, parse_duration};
 pub use syntax::file::Kind;

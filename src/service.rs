@@ -21,6 +21,7 @@ pub(crate) mod quarantine;
 pub mod rate_limit;
 pub(crate) mod reconciler;
 pub(crate) mod record_key;
+pub(crate) mod redirect;
 pub mod replay;
 pub(crate) mod request_log;
 pub(crate) mod stats;

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Builds the applications for grpc-java and Spring for GraphQL. Each gets a file of arguments for
-# `java`, as ONCEGATE_TOOLS/rpc-java/NAME/arguments.
+# Builds the applications for grpc-java, Spring for GraphQL and Spring MVC. Each gets a file of
+# arguments for `java`, as ONCEGATE_TOOLS/rpc-java/NAME/arguments.
 #
 # usage: scripts/programs/rpc-java.sh
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 
-for name in grpc_java spring_graphql; do
+for name in grpc_java spring_graphql spring_async; do
     app=tests/programs/$name target=$ONCEGATE_TOOLS/rpc-java/$name
     wanted=$(cksum scripts/programs/rpc-java.sh "$app"/*)
     [[ ! -f $target/installed || $(<"$target/installed") != "$wanted" ]] || continue

@@ -10,7 +10,7 @@ from pathlib import Path
 import oncegate
 import pytest
 from harness import HERE, TIMEOUT, LossyProxy, free_ports
-from host_harness import LEFT_UNKNOWN, PAID_ONCE, Counts
+from host_harness import LEFT_UNKNOWN, PAID_ONCE
 from oncegate.testing import InMemoryClient
 from test_python_guarantee import (
     assert_inner_errors_decide_no_outer_key,
@@ -94,16 +94,14 @@ def test_celery_prefork_pays_once(start_host, tmp_path):
 
 @on_demand
 @pytest.mark.parametrize("layer", ["fail_after", "wait_for"])
-def test_timeout_around_a_thread_needs_a_line_of_policy(start_host, layer):
+def test_timeout_around_a_thread_leaves_the_outcome_unknown(start_host, layer):
     host = start_host(UVICORN, cwd=HERE, path="/money", env={"LAYER": layer})
     assert host.retry() == host.another_body() == host.shutdown() == PAID_ONCE
     assert host.timeout(has_layer=True) == LEFT_UNKNOWN
     host.path = "/cautious"
     assert host.timeout(has_layer=True) == LEFT_UNKNOWN
-
-    # The default policy takes the layer's 503 for the handler's own, as the manual warns.
     host.path = "/pay"
-    assert host.timeout(has_layer=True) == Counts(2, 201)
+    assert host.timeout(has_layer=True) == LEFT_UNKNOWN
 
 
 def test_django_works_under_gevent(start_host, cluster, key):

@@ -117,6 +117,8 @@ struct Call {
     origin: Option<Origin>,
     body: Bytes,
     recipient: Recipient,
+    /// When its head arrived.
+    arrived: Instant,
     /// The request deadline.
     deadline: Instant,
     /// Whether it is being served again after a policy change.
@@ -130,6 +132,7 @@ impl Call {
         api: &Api,
         request: Request,
     ) -> Result<(Self, BufferedRequest), Problem> {
+        let arrived = Instant::now();
         let (head, body) = request.into_parts();
         let identity = caller(api, &head.headers, &head.extensions).await?;
         let memory = api.memory.for_workers(&identity.tenant);
@@ -139,11 +142,12 @@ impl Call {
             (Some(Origin::of(&head.headers)), retry::is_retry(&head.extensions));
         let (recipient, deadline) = (Recipient::of(&head)?, Instant::now() + CLAIM_TIMEOUT);
         let buffered = BufferedRequest::new(head, body.clone());
-        Ok((Self { identity, origin, body, recipient, deadline, is_retry }, buffered))
+        Ok((Self { identity, origin, body, recipient, arrived, deadline, is_retry }, buffered))
     }
 
     /// Like [`Self::receive_new_work`], for any other request.
     async fn receive(api: &Api, request: Request) -> Result<(Self, BufferedRequest), Problem> {
+        let arrived = Instant::now();
         let (head, body) = request.into_parts();
         let identity = caller(api, &head.headers, &head.extensions).await?;
         let memory = api.memory.for_workers(&identity.tenant);
@@ -151,7 +155,7 @@ impl Call {
         let (recipient, deadline) = (Recipient::default(), Instant::now() + SUBMIT_TIMEOUT);
         let (origin, is_retry) = (None, retry::is_retry(&head.extensions));
         let buffered = BufferedRequest::new(head, body.clone());
-        Ok((Self { identity, origin, body, recipient, deadline, is_retry }, buffered))
+        Ok((Self { identity, origin, body, recipient, arrived, deadline, is_retry }, buffered))
     }
 
     /// Counts one claim against the tenant's rate limit.

@@ -17,11 +17,15 @@ use super::{
 /// Starts the extra sub-account value that names the service of an account-scoped key.
 const SERVICE_MARKER: &str = "\0service:";
 
+/// Starts the extra sub-account value of a request that follows a stored redirect.
+pub(crate) const REDIRECT_MARKER: &str = "\0redirect:";
+
 /// The values of a scope's `scope_by` fields.
 pub(crate) fn sub_account_of(scope: &Scope) -> &[String] {
-    let service =
-        scope.sub_account.split_last().filter(|(last, _)| last.starts_with(SERVICE_MARKER));
-    service.map_or(&scope.sub_account, |(_, values)| values)
+    [REDIRECT_MARKER, SERVICE_MARKER].iter().fold(&scope.sub_account, |values, marker| {
+        let marked = values.split_last().filter(|(last, _)| last.starts_with(marker));
+        marked.map_or(values, |(_, rest)| rest)
+    })
 }
 
 /// The operation that a request belongs to.

@@ -18,6 +18,7 @@ use crate::config::{
     OperationSettings, Policy, Protect, Rotation, Source,
 };
 use crate::problem::Code;
+use crate::protocols::effect::exact_rule;
 
 pub use page::{PATH, TermsPage};
 
@@ -171,6 +172,9 @@ struct Replay {
     /// Overrides of the default status handling.
     #[schema(value_type = Object)]
     store: Map<String, Value>,
+    /// Whether a 429 is unknown only if it lacks the headers of a rate limiter.
+    #[serde(skip)]
+    trusts_limiter: bool,
     /// Further overrides for callers without an API key or a JWT that oncegate verifies.
     #[serde(skip_serializing_if = "Map::is_empty")]
     #[schema(value_type = Object)]
@@ -435,6 +439,7 @@ impl Replay {
             max_snapshot_bytes: max_snapshot.as_u64(),
             headers: store_headers.iter().map(spelled).collect(),
             store: statuses::overrides(operation, answers_from),
+            trusts_limiter: operation.money && exact_rule(&operation.store, 429).is_none(),
             store_unverified: Map::new(),
             store_by_body: operation
                 .body_rules

@@ -48,6 +48,7 @@ use crate::service::backend::Store;
 use crate::service::blocked_key;
 use crate::service::claim_input::ClaimInput;
 use crate::service::misrouted;
+use crate::service::redirect::follower;
 use crate::service::submit::CheckError;
 use crate::service::{journal, submit};
 
@@ -278,7 +279,9 @@ impl Driver {
     async fn compared(&mut self, event: Event) -> Event {
         let event = match event {
             Event::Reply { number, reply: Ok(decided) }
-                if self.job.input.requires_match() || misrouted::is_possible(&decided) =>
+                if self.job.input.requires_match()
+                    || misrouted::is_possible(&decided)
+                    || follower::is_possible(&decided, &self.job.input) =>
             {
                 let Job { backend, claim, input, .. } = &self.job;
                 let until = Instant::now() + SUBMIT_WAIT;

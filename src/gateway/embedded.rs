@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use axum::response::Response;
 use bytes::Bytes;
-use http::{HeaderMap, request, response};
+use http::{HeaderMap, Uri, request, response};
 use protocol::cause::Cause;
 use protocol::command::{Grant, Replay};
 use protocol::internal::execution::{ClientResponse, Disposition, UnknownCause};
@@ -45,6 +45,7 @@ use crate::service::claim_input::HttpRequest;
 use crate::service::details::Origin;
 use crate::service::journal::{self, Proof, ResumingOperation};
 use crate::service::naming::{Caller, Framework, Located, Search, Subject, former_input};
+use crate::service::redirect::RedirectSource;
 use crate::service::traffic::{OperationTraffic, Traffic};
 
 /// The request body limit, equal to the gateway's default.
@@ -142,7 +143,17 @@ impl Incoming {
         if self.is_former && !located.as_ref().is_ok_and(|it| it.is_former) {
             return Err(ServeAgain.into());
         }
-        Ok(located)
+        match located {
+            Ok(located) if self.is_retry => {
+                Box::pin(search.follow_redirects(located)).await.map(Ok)
+            }
+            located => Ok(located),
+        }
+    }
+
+    /// The target as the client has sent it.
+    pub(crate) fn received_target(&self) -> &Uri {
+        self.framework.as_ref().map_or(&self.head.uri, |framework| &framework.received)
     }
 
     async fn read_body(
@@ -279,6 +290,8 @@ pub(crate) struct Finished<'a> {
     pub(crate) grant: Grant,
     pub(crate) attempt_no: u32,
     pub(crate) shape: RequestShape,
+    /// See [`StorePolicy::redirects`].
+    pub(crate) redirects: Option<RedirectSource>,
     /// `None` if the application did not respond. The body is `None` if it was too large to buffer.
     pub(crate) response: Option<(response::Parts, Option<Bytes>)>,
     /// See [`StorePolicy::journal`].
@@ -360,6 +373,7 @@ impl Finished<'_> {
         let mut policy =
             StorePolicy::new(self.route.settings, rules.for_request(self.shape), memory);
         policy.journal.clone_from(&self.journal);
+        policy.redirects.clone_from(&self.redirects);
         policy
     }
 

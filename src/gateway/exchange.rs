@@ -22,6 +22,7 @@ use super::upstream::{ClosingServer, Connection, Prefixed, Reply, SendError, Ups
 use crate::net::header_case::HeaderCase;
 use crate::net::rpc::{RpcProtocol, trailer_frame};
 use crate::net::tls::is_certificate_rejection;
+use crate::protocols::effect::timing;
 use crate::protocols::grpc;
 use crate::telemetry::trace;
 
@@ -277,6 +278,7 @@ async fn receive(
         Ok(is_bare_status) => is_bare_status,
         Err(error) => return lost_body(&error),
     };
+    timing::note_delay(&mut head, body.since_request());
     let (stored, limit) = store_policy.buffering(&head, attempt_no);
     // Without a body to abort, the head alone would acknowledge the outcome.
     let has_body = !is_bare_status && !http_body::Body::is_end_stream(&body);

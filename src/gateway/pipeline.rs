@@ -330,7 +330,11 @@ impl Gateway {
         let search = self.search(head, Ok(identity), Mode::Enforce);
         let located = search.locate_if(!route.is_former, subject).await?;
         // Without a record, the former one has just ended, and the request is served again.
-        located.ok_or_else(|| ServeAgain.into())
+        let located = located.ok_or(ServeAgain)?;
+        match retry::is_retry(&head.extensions) {
+            true => Box::pin(search.follow_redirects(located)).await,
+            false => Ok(located),
+        }
     }
 
     /// The inputs of stages 8 to 11, as if no client waited.
@@ -345,7 +349,7 @@ impl Gateway {
         let operation = matched.settings;
         let claimant = memory.holder().map(Holder::claimant);
         let store_policy = self
-            .store_policy(matched, identity, input.shape().await, memory)
+            .store_policy(matched, identity, (&head.uri, input.shape().await), memory)
             .with_latency(self.shared.latencies.of(&operation.name));
         let caller = self.caller(client, Some(&identity.tenant), operation);
         let mut headers = headers::request_headers(&head.headers, &caller);

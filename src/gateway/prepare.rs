@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use axum::body::Body;
 use bytes::Bytes;
+use http::Uri;
 use http::request::Parts;
 use http_body::Body as _;
 use protocol::execution::CLAIM_TIMEOUT;
@@ -32,6 +33,7 @@ use crate::service::naming::{
     Caller, FormerInput, ForwardedKey, Located, Search, Subject, former_input, has_former_key,
 };
 use crate::service::policy::retry;
+use crate::service::redirect::RedirectSource;
 
 /// A claim, the store to submit it to, and the key to send upstream.
 pub(super) type Prepared = (PreparedClaim, Store, ForwardedKey);
@@ -109,18 +111,19 @@ impl Gateway {
         .await
     }
 
-    /// What to store of the response to a request of this caller and shape.
+    /// What to store of the response to a request of this caller, target and shape.
     pub(super) fn store_policy(
         &self,
         route: &RouteMatch<'_>,
         identity: &Identity,
-        shape: RequestShape,
+        (target, shape): (&Uri, RequestShape),
         memory: BodyMemory,
     ) -> StorePolicy {
         let caller = route.caller_kind(&identity.credential);
         let rules = route.effect_rules(caller, self.shared.settings.answers_from);
         let mut policy = StorePolicy::new(route.settings, rules.for_request(shape), memory);
         policy.is_unverified = route.is_unverified(&identity.credential);
+        policy.redirects = Some(RedirectSource::new(&self.shared.policy, route, target.clone()));
         policy
     }
 

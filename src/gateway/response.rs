@@ -20,6 +20,7 @@ use super::metrics;
 use crate::config::{Redelivery, ReplayMode};
 use crate::problem::{Code, Executed, PROBLEM, Problem, Style, read_problem_header};
 use crate::protocols::effect::OUTCOME;
+use crate::service::redirect;
 use crate::service::replay::{EXPIRES, REPLAYED, ReplayResponse, STALE};
 use crate::service::traffic::OperationTraffic;
 
@@ -162,6 +163,7 @@ fn stored(stored: StoredResponse) -> Response {
         }
     }
     response.headers_mut().remove(OUTCOME);
+    response.headers_mut().remove(redirect::MARK);
     response
 }
 

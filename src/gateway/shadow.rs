@@ -45,6 +45,7 @@ use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
 use crate::service::naming::{Located, NamedRecord, Subject};
+use crate::service::redirect::follower;
 use crate::service::submit;
 
 /// Maximum concurrent observations.
@@ -244,19 +245,17 @@ impl<'a> Observer<'a> {
         caller: &Identity,
         is_former: bool,
     ) -> Result<(Verdict, Option<Granted>), Problem> {
-        let Some(Located { record, store, subject, .. }) = self.locate(caller, is_former).await?
-        else {
+        let Some(located) = self.locate(caller, is_former).await? else {
             return Ok((Verdict::Keyless, None));
         };
-        let mut prepared = self.prepare(&store, record, subject, None).await?;
-        let mut decided = match claim(&store, &mut prepared).await {
-            // The claim may have removed a router's answer to another spelling.
-            Err(problem) if problem.serves_again() => {
-                prepared.claim.seen = store.seen(&prepared.claim.name)?;
-                claim(&store, &mut prepared).await?
-            }
-            decided => decided?,
-        };
+        let (mut store, mut prepared, mut decided) = self.claim_record(located).await?;
+        if follower::is_possible(&decided, &prepared.input)
+            && let Some(located) = self.locate(caller, is_former).await?
+        {
+            let search = self.gateway.search(self.head, Ok(caller), Mode::Shadow);
+            let located = Box::pin(search.follow_redirects(located)).await?;
+            (store, prepared, decided) = self.claim_record(located).await?;
+        }
         let (operation, began) = (self.route.settings, Instant::now());
         let ends = began + RECHECK_DELAY + operation.timing.wait.to_std();
         while matches!(decided.outcome, Outcome::InProgress { .. }) && Instant::now() < ends {
@@ -282,9 +281,25 @@ impl<'a> Observer<'a> {
         };
         self.advisor.granted(&prepared.claim);
         let memory = self.gateway.shared.resources.memory.clone();
-        let policy =
-            self.gateway.store_policy(&self.route, caller, prepared.input.shape().await, memory);
+        let request = (&self.head.uri, prepared.input.shape().await);
+        let policy = self.gateway.store_policy(&self.route, caller, request, memory);
         Ok((Verdict::New, Some(Granted { store, name: prepared.claim.name, grant, policy })))
+    }
+
+    async fn claim_record(
+        &self,
+        Located { record, store, subject, .. }: Located,
+    ) -> Result<(Store, PreparedClaim, CommandOutput), Problem> {
+        let mut prepared = self.prepare(&store, record, subject, None).await?;
+        let decided = match claim(&store, &mut prepared).await {
+            // The claim may have removed a router's answer to another spelling.
+            Err(problem) if problem.serves_again() => {
+                prepared.claim.seen = store.seen(&prepared.claim.name)?;
+                claim(&store, &mut prepared).await?
+            }
+            decided => decided?,
+        };
+        Ok((store, prepared, decided))
     }
 
     /// Whether the same caller has just sent the same unprotected request. Enforcement neither

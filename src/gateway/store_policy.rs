@@ -23,6 +23,7 @@ use crate::protocols::RequestShape;
 use crate::protocols::effect::{EffectRules, ResponseParts, router};
 use crate::service::journal::wire;
 use crate::service::latency::LatencyTracker;
+use crate::service::redirect::{Destination, RedirectSource};
 
 /// How long to buffer a storable body after its head arrives. A slower body is treated as a stream
 /// and forwarded as it arrives.
@@ -49,6 +50,8 @@ pub(crate) struct StorePolicy {
     pub(crate) journal: Option<Expectation>,
     /// Whether the caller's [error pages](super::error_pages) may be left out.
     pub(super) is_unverified: bool,
+    /// The request, without which no 307 is known to move it.
+    pub(super) redirects: Option<RedirectSource>,
 }
 
 impl StorePolicy {
@@ -68,6 +71,7 @@ impl StorePolicy {
             memory,
             journal: None,
             is_unverified: false,
+            redirects: None,
         }
     }
 
@@ -95,6 +99,24 @@ impl StorePolicy {
         limit - (limit / 10).min(Duration::from_secs(1))
     }
 
+    /// What the rules read of a response to a first attempt.
+    fn parts<'a>(&self, head: &'a response::Parts, body: Option<&'a [u8]>) -> ResponseParts<'a> {
+        let moves_request = matches!(self.destination(head), Some(Destination::SameOperation));
+        ResponseParts { moves_request, ..ResponseParts::of(head, body) }
+    }
+
+    fn destination(&self, head: &response::Parts) -> Option<Destination> {
+        self.redirects.as_ref()?.destination(head)
+    }
+
+    /// The header by which the follower of a stored redirect is recognized.
+    pub(super) fn redirect_mark(&self, head: &response::Parts) -> Option<StoredHeader> {
+        match self.destination(head)? {
+            Destination::Elsewhere(mark) => Some(mark.header()),
+            Destination::SameOperation => None,
+        }
+    }
+
     /// Classifies a response. `body` is `None` if it was not received in full.
     pub(crate) fn effect(
         &self,
@@ -102,8 +124,7 @@ impl StorePolicy {
         body: Option<&[u8]>,
         attempt_no: u32,
     ) -> Effect {
-        let (status, headers) = (head.status.as_u16(), &head.headers);
-        let response = ResponseParts { status, headers, body, attempt_no };
+        let response = ResponseParts { attempt_no, ..self.parts(head, body) };
         match &self.journal {
             Some(expected) => self.rules.journaled(&response, expected).1,
             None => self.rules.effect(&response),
@@ -128,8 +149,7 @@ impl StorePolicy {
 
     /// What a response shows about the grant's journal, if it has one.
     pub(crate) fn progress(&self, head: &response::Parts, body: Option<&[u8]>) -> Option<Progress> {
-        let (status, headers) = (head.status.as_u16(), &head.headers);
-        let response = ResponseParts { status, headers, body, attempt_no: 1 };
+        let response = self.parts(head, body);
         Some(self.rules.journaled(&response, self.journal.as_ref()?).0)
     }
 
@@ -151,9 +171,7 @@ impl StorePolicy {
 
     /// What the response's marker reports about the steps.
     pub(crate) fn steps(&self, head: &response::Parts, body: Option<&[u8]>) -> Option<Box<Report>> {
-        let (status, headers) = (head.status.as_u16(), &head.headers);
-        self.rules
-            .read_marker(&ResponseParts { status, headers, body, attempt_no: 1 }, wire::report)
+        self.rules.read_marker(&self.parts(head, body), wire::report)
     }
 
     /// Classifies a complete response. An RPC library fails running calls when it closes their
@@ -165,8 +183,7 @@ impl StorePolicy {
         attempt_no: u32,
         mut reply: Reply,
     ) -> Effect {
-        let (status, headers) = (head.status.as_u16(), &head.headers);
-        let response = ResponseParts { status, headers, body: Some(body), attempt_no };
+        let response = ResponseParts { attempt_no, ..self.parts(head, Some(body)) };
         let effect = self.effect(head, Some(body), attempt_no);
         let rules = (effect == Effect::Release).then(|| self.rules.for_closing_connection());
         let if_closing = rules.flatten().map_or(effect, |rules| rules.effect(&response));
@@ -185,8 +202,7 @@ impl StorePolicy {
 
     /// The HTTP status that a response counts as. That of an RPC follows from its own status.
     pub(crate) fn status(&self, UpstreamResponse { head, body, .. }: &UpstreamResponse) -> u16 {
-        let (status, headers) = (head.status.as_u16(), &head.headers);
-        self.rules.status(&ResponseParts { status, headers, body: body.whole(), attempt_no: 1 })
+        self.rules.status(&ResponseParts::of(head, body.whole()))
     }
 
     /// Converts a response to its state machine representation.
@@ -227,6 +243,7 @@ impl StorePolicy {
                 value: value.as_bytes().to_vec(),
             })
             .chain(router::handler_mark(head.status.as_u16(), headers))
+            .chain(self.redirect_mark(head))
             .collect()
     }
 }

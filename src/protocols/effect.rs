@@ -6,24 +6,28 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use http::header::{CONTENT_ENCODING, RETRY_AFTER};
-use http::{HeaderMap, HeaderName};
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER};
+use http::{HeaderMap, HeaderName, response};
 use protocol::policy::{Effect, ResponseSource, StoreRules, classify};
 
 use self::evidence::Evidence;
 use super::{Protocol, RequestShape, graphql};
 use crate::net::body::decompress;
-use crate::problem::{SHOULD_RETRY, TRANSIENT_ERROR};
+use crate::problem::{SHOULD_RETRY, TRANSIENT_ERROR, read_problem_header};
 
 pub(super) mod evidence;
 pub(crate) mod journal;
+mod limiter;
 pub(crate) mod report;
 pub(crate) mod router;
 #[cfg(test)]
 pub(super) mod tests;
+pub(crate) mod timing;
 
 /// Lets the upstream declare the outcome explicitly.
 pub(crate) const OUTCOME: HeaderName = HeaderName::from_static("idempotency-outcome");
+
+const FLY_REPLAY: HeaderName = HeaderName::from_static("fly-replay");
 
 /// The values of [`OUTCOME`].
 const OUTCOMES: [(&str, Effect); 3] =
@@ -41,6 +45,23 @@ pub(crate) struct ResponseParts<'a> {
     pub(crate) body: Option<&'a [u8]>,
     /// 1 unless an earlier attempt may have executed.
     pub(crate) attempt_no: u32,
+    /// Whether it took long enough to be a timeout; see [`timing`].
+    pub(crate) is_late: bool,
+    /// Whether it is a 307 that leads back to the request's own operation.
+    pub(crate) moves_request: bool,
+}
+
+impl<'a> ResponseParts<'a> {
+    /// A prompt response to a first attempt.
+    pub(crate) fn new(status: u16, headers: &'a HeaderMap, body: Option<&'a [u8]>) -> Self {
+        Self { status, headers, body, attempt_no: 1, is_late: false, moves_request: false }
+    }
+
+    /// A response to a first attempt, with the delay that was noted in its head.
+    pub(crate) fn of(head: &'a response::Parts, body: Option<&'a [u8]>) -> Self {
+        let is_late = timing::is_late(head);
+        Self { is_late, ..Self::new(head.status.as_u16(), &head.headers, body) }
+    }
 }
 
 /// The rules of one operation for one kind of caller.
@@ -52,6 +73,9 @@ pub(crate) struct EffectRules {
     pub(crate) bodies: Option<Arc<dyn BodyEffect>>,
     pub(crate) source: ResponseSource,
     pub(crate) money: bool,
+    /// Whether the user has declared a proxy. `source` is also a proxy for a reply that no RPC
+    /// server would send.
+    pub(crate) has_proxy: bool,
     pub(crate) protocol: Protocol,
     /// Whether clients obey a payment provider's retry headers.
     pub(crate) retry_headers: bool,
@@ -78,6 +102,9 @@ impl EffectRules {
 
     /// The effect of a response on its key.
     pub(crate) fn effect(&self, response: &ResponseParts<'_>) -> Effect {
+        if is_rerouted(response.headers) {
+            return if response.body.is_some() { Effect::Release } else { Effect::Unknown };
+        }
         if let Some(kind) = self.request.json_rpc {
             return self.effect_of_json_rpc(kind, response);
         }
@@ -133,7 +160,7 @@ impl EffectRules {
             return Self { bodies: None, ..self.clone() }.effect_of_status(status);
         }
         let headers = &HeaderMap::new();
-        self.effect(&ResponseParts { status, headers, body: Some(&[]), attempt_no: 1 })
+        self.effect(&ResponseParts::new(status, headers, Some(&[])))
     }
 
     /// In order of precedence: the API's declaration, evidence that a proxy or another oncegate
@@ -148,52 +175,70 @@ impl EffectRules {
             declared.is_none_or(|effect| effect == Effect::Release)
                 && exact_rule(&self.statuses, status) != Some(Effect::Unknown)
         };
-        match evidence::of(response).max(self.graphql_evidence(response, by_status)) {
+        match self.evidence(response).max(self.graphql_evidence(response, by_status)) {
             Some(Evidence::NotExecuted) if may_release() => Effect::Release,
             // The other record protects the key only if the retry brings the same one.
             Some(Evidence::KeyHeld) if may_release() && !self.derived_key => Effect::Release,
-            Some(Evidence::Executed) => self.after_execution(response),
+            Some(Evidence::Executed) => self.by_status(response, Some(Effect::Store)),
             Some(_) => self.without_proof(status, by_status),
             None if by_status == Effect::Release && self.needs_proof(response) => {
                 self.without_proof(status, by_status)
             }
             None if by_status == Effect::Store && self.invites_retry(response) => {
                 // A server error may have had effects, which only the same key would deduplicate.
-                if self.derived_key && status >= 500 { Effect::Unknown } else { Effect::Release }
+                // A payment's handler may also have passed on its provider's error.
+                let may_run_twice = status >= 500 && (self.derived_key || self.money);
+                if may_run_twice { Effect::Unknown } else { Effect::Release }
             }
             None => by_status,
         }
     }
 
+    /// What the sender of an error shows about the request. A payment's handler may pass on the
+    /// page of its provider's proxy, so that is proof only where the user has declared a proxy.
+    fn evidence(&self, response: &ResponseParts<'_>) -> Option<Evidence> {
+        let may_be_passed_on =
+            || self.money && !self.has_proxy && read_problem_header(response.headers).is_none();
+        evidence::of(response).map(|evidence| match evidence {
+            Evidence::NotExecuted if may_be_passed_on() => Evidence::MayHaveExecuted,
+            evidence => evidence,
+        })
+    }
+
     fn by_status(&self, response: &ResponseParts<'_>, declared: Option<Effect>) -> Effect {
         let word = OUTCOMES.iter().find(|(_, effect)| Some(*effect) == declared);
         let word = word.map(|(word, _)| word.as_bytes());
-        let ResponseParts { status, headers, attempt_no, .. } = *response;
+        let ResponseParts { status, headers, attempt_no, moves_request, .. } = *response;
+        let status = if moves_request { status } else { ruling_status(&self.statuses, status) };
         let retry_after = headers.contains_key(RETRY_AFTER);
-        classify(&self.statuses, self.source, status, word, retry_after, attempt_no)
-    }
-
-    /// The effect of a response to a request that executed, which must not release the key.
-    fn after_execution(&self, response: &ResponseParts<'_>) -> Effect {
-        match self.by_status(response, Some(Effect::Store)) {
-            Effect::Store => Effect::Store,
-            Effect::Release | Effect::Unknown => Effect::Unknown,
+        match classify(&self.statuses, self.source, status, word, retry_after, attempt_no) {
+            // The request has executed, although its response cannot be stored.
+            Effect::Release if declared == Some(Effect::Store) => Effect::Unknown,
+            effect => effect,
         }
     }
 
     /// Whether the status is not enough to release the key.
     fn needs_proof(&self, response: &ResponseParts<'_>) -> bool {
-        // A proxy that has lost a request does not know when to retry.
-        let is_planned = response.status == 503 && response.headers.contains_key(RETRY_AFTER);
-        may_follow_execution(response.status)
-            && (self.money || (self.source == ResponseSource::Proxy && !is_planned))
+        let ResponseParts { status, headers, is_late, .. } = *response;
+        let has_rule = || exact_rule(&self.statuses, status).is_some();
+        match status {
+            429 => self.money && !has_rule() && !limiter::has_refused(headers),
+            503 if is_late && !has_rule() => true,
+            // A proxy that has lost a request does not know when to retry.
+            503 if headers.contains_key(RETRY_AFTER) => self.money,
+            _ => {
+                may_follow_execution(status) && (self.money || self.source == ResponseSource::Proxy)
+            }
+        }
     }
 
     /// The effect of an error after which the request may have executed. It releases the key only
     /// if the policy asks for that and a second execution is harmless.
     pub(super) fn without_proof(&self, status: u16, by_status: Effect) -> Effect {
+        let needs_rule = status == 503 || (status == 429 && self.money);
         let is_requested = by_status == Effect::Release
-            && (status != 503 || exact_rule(&self.statuses, status).is_some());
+            && (!needs_rule || exact_rule(&self.statuses, status).is_some());
         if is_requested && self.deduplicated { Effect::Release } else { Effect::Unknown }
     }
 
@@ -214,12 +259,21 @@ pub(crate) fn may_follow_execution(status: u16) -> bool {
     status == 408 || status >= 500
 }
 
-/// Whether an error neither declares its outcome, nor is a known proxy's or oncegate's own.
-pub(crate) fn has_only_status(response: &ResponseParts<'_>) -> bool {
-    let encoding = response.headers.get(CONTENT_ENCODING);
-    let body = response.body.and_then(|body| decompress::decode(encoding, body, DECODED_BYTES_MAX));
-    let decoded = ResponseParts { body: body.as_deref(), ..*response };
-    declared_outcome(response.headers).is_none() && evidence::of(&decoded).is_none()
+/// The status whose rules decide a response that does not move its request. A handler may send a
+/// 307 after its work, just like a 303.
+pub(crate) fn ruling_status(rules: &StoreRules, status: u16) -> u16 {
+    if status == 307 && exact_rule(rules, 307).is_none() { 303 } else { status }
+}
+
+/// Whether the API asks Fly's edge to run the request elsewhere, and declares nothing else. The
+/// edge does so whatever the status is, and the request then arrives again with its key.
+fn is_rerouted(headers: &HeaderMap) -> bool {
+    let is_in_body = || {
+        let media_type = headers.get(CONTENT_TYPE);
+        media_type.is_some_and(|it| it.as_bytes().starts_with(b"application/vnd.fly.replay"))
+    };
+    (headers.contains_key(FLY_REPLAY) || is_in_body())
+        && declared_outcome(headers).is_none_or(|effect| effect == Effect::Release)
 }
 
 /// The rule for exactly this status, ignoring those for classes.

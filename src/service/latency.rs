@@ -169,7 +169,7 @@ impl Timer {
         self.allowed = None;
     }
 
-    pub(crate) fn elapsed(&self) -> Duration {
+    fn elapsed(&self) -> Duration {
         (self.tracker.clock)().saturating_sub(self.began)
     }
 

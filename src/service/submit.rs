@@ -13,6 +13,7 @@ use crate::net::offload;
 use crate::problem::{Executed, Problem, ServeAgain};
 use crate::service::backend::Store;
 use crate::service::claim_input::ClaimInput;
+use crate::service::redirect::follower;
 use crate::service::{misrouted, request_log};
 
 /// Maximum submissions per command. Each takes at least a round trip or [`PAUSE`], so the deadline
@@ -111,7 +112,7 @@ pub(crate) async fn command(
 pub(crate) enum CheckError {
     #[error(transparent)]
     Submit(#[from] SubmitError),
-    /// The replay's record has been removed; see [`ServeAgain`].
+    /// The replay's record has been removed, or is a redirect to this request; see [`ServeAgain`].
     #[error("the record has been removed")]
     ServeAgain,
 }
@@ -129,6 +130,11 @@ pub(crate) async fn withhold_unmatched(
     mut decided: CommandOutput,
     deadline: Instant,
 ) -> Result<CommandOutput, CheckError> {
+    if follower::is_possible(&decided, input)
+        && Box::pin(follower::is_misnamed(backend, claim, input, deadline)).await
+    {
+        return Err(CheckError::ServeAgain);
+    }
     if misrouted::is_possible(&decided) {
         decided = Box::pin(misrouted::discard(backend, claim, input, decided, deadline)).await?;
     }

@@ -7,6 +7,7 @@ pub(crate) mod latency;
 pub(crate) mod limits;
 mod mismatches;
 pub(crate) mod real_servers;
+mod releases;
 pub(crate) mod response_timing;
 pub(crate) mod responses;
 pub(crate) mod routes;

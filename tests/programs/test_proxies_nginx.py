@@ -80,17 +80,20 @@ def test_a_redirect_to_a_closed_port_keeps_the_key(proxies, gateway, api, versio
         assert_held(front, api, f"/api?{failure}")
 
 
-def test_the_former_block_releases_only_with_the_default_page(proxies, gateway, api, version):
+def test_the_former_block_releases_nothing(proxies, gateway, api, version):
+    # After the second request of an internal redirect, that block forgets the first.
     server = f"""
         location /api {{ proxy_pass http://127.0.0.1:{api.port}; }}
+        location /pages {{ proxy_pass http://127.0.0.1:{api.port}; proxy_intercept_errors on;
+            error_page 502 = /down; }}
         location /down {{ proxy_pass http://127.0.0.1:{free_port()}; }}
-        location /quiet {{ server_tokens off; proxy_pass http://127.0.0.1:{free_port()}; }}
     """
     front = gateway(proxies.nginx(version, server, block=FORMER_BLOCK), answers_from="proxy")
-    assert_released(front, "/down", 502)
-    assert_released(front, "/quiet", 502)
     for query in ["status=502", "status=504", "status=504&header=grpc-status:4"]:
         assert_held(front, api, f"/api?{query}")
+    assert_held(front, api, "/pages?status=502")
+    assert_held(front, api, "/api?header=x-accel-redirect:/down")
+    assert front.post("/down", fresh_key()).code == "outcome-unknown"
 
 
 def fastcgi_record(kind, content):

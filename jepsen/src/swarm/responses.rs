@@ -66,12 +66,15 @@ pub(super) fn failure(intent: &Intent, attempt: usize) -> Response {
 /// An error that precedes every effect and invites a retry.
 pub(super) fn rejection(intent: &Intent) -> Response {
     match intent.route {
-        Route::Grpc | Route::Protobuf => grpc_status(["8", "16"][intent.form % 2], REJECTED),
+        Route::Grpc | Route::Protobuf => {
+            grpc_status(["8", "16"][intent.form % 2], REJECTED).with("grpc-retry-pushback-ms", "0")
+        }
         Route::Graphql => {
             graphql_error(["invalid-jwt", "invalid-headers"][intent.form % 2], REJECTED)
         }
         Route::Event => Response::json(200, &json!({ "status": "RETRY", "reason": REJECTED })),
-        _ => Response::json([401, 429, 503][intent.form % 3], &json!({ "error": REJECTED })),
+        _ => Response::json([401, 429, 503][intent.form % 3], &json!({ "error": REJECTED }))
+            .with("ratelimit-remaining", "0"),
     }
 }
 

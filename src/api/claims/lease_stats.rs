@@ -6,7 +6,6 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Mutex;
-use std::time::Duration;
 
 use protocol::{Millis, Token};
 
@@ -60,11 +59,6 @@ impl LeaseStats {
         watched.order.push_back(token);
     }
 
-    /// How long a grant has been held, if this process has issued it.
-    pub(super) fn held(&self, token: &Token) -> Option<Duration> {
-        self.watched().by_token.get(token).map(Timer::elapsed)
-    }
-
     /// Records the grant's duration.
     pub(super) fn completed(&self, token: &Token) {
         let timer = self.watched().by_token.remove(token);
@@ -106,6 +100,7 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::Duration;
 
     use super::*;
 

@@ -14,7 +14,7 @@ use protocol::command::Grant;
 use protocol::internal::journal::{Marker, Miss, Progress};
 use protocol::internal::steps::Report;
 use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
-use protocol::{Millis, RecordName};
+use protocol::{Millis, RecordName, Timestamp};
 
 use super::claim::{check_attempt, lease, remaining_lease};
 use super::journal::Relay;
@@ -28,12 +28,14 @@ use crate::gateway::{error_pages, grant_proof};
 use crate::net::{json_rpc, offload};
 use crate::problem::{Audience, Code, Problem};
 use crate::protocols::Recipient;
+use crate::protocols::effect::timing;
 use crate::service::advice::{Advisor, declared_length};
 use crate::service::blocked_key;
 use crate::service::claim::PreparedClaim;
 use crate::service::claim_input::ClaimInput;
 use crate::service::journal::{blocked, note_grant, wire};
 use crate::service::policy::retry::Handled;
+use crate::service::redirect::RedirectSource;
 use host::Interpretation;
 use messages::{
     Handle, HeaderLines, HttpClaimBody, HttpCompleteBody, HttpDecision, HttpGrant, HttpReleaseBody,
@@ -245,6 +247,8 @@ async fn decide(
         attempt_no,
         added,
         shape,
+        target: Some(incoming.received_target().to_string()),
+        granted_at: Some(api.backend.time()),
         rpc_call,
         journal,
         relay,
@@ -308,6 +312,8 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
         attempt_no,
         added,
         shape,
+        target,
+        granted_at,
         rpc_call,
         journal,
         relay,
@@ -317,7 +323,12 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     let route = api.policy.of_stored(&operation);
     let body = decode_body(response.as_ref().and_then(|it| it.body_base64.as_deref()))?;
     // Like the gateway, treat a malformed response as none.
-    let response = response.and_then(|it| it.head()).map(|head| (head, body));
+    let mut response = response.and_then(|it| it.head()).map(|head| (head, body));
+    if let Some((head, _)) = &mut response {
+        timing::note_delay(head, time_in_application(&api, &call, granted_at));
+    }
+    let target = target.and_then(|target| target.parse().ok());
+    let redirects = target.map(|target| RedirectSource::new(&api.policy, &route, target));
     let length = response.as_ref().and_then(|(head, _)| head.headers.get(CONTENT_LENGTH).cloned());
     let mut finished = Finished {
         route,
@@ -325,6 +336,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
         grant,
         attempt_no,
         shape,
+        redirects,
         response,
         journal,
         progress: None,
@@ -332,10 +344,9 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
     };
     finished.read_marker(&api.backend, journal::marker(marker.as_deref())?, api.memory.clone());
     let command = finished.command(&api.backend, api.memory.clone());
-    let took = api.lease_stats.held(&grant.token);
     let decided = submit_outcome(&api, command, is_unverified, call.deadline).await?;
     api.lease_stats.completed(&grant.token);
-    advise_on(&api, &finished, &decided.outcome, took);
+    advise_on(&api, &finished, &decided.outcome);
     let added = added.parse().unwrap_or_default();
     let added = match (&finished.progress, relay.absence()) {
         (Some(Progress::Missed(Miss::Absent)), Some(marker)) => {
@@ -357,6 +368,14 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
             respond(&api, recipient.deliver(response).await, added).await
         }
     }
+}
+
+/// The time between a grant and the first byte of its completion. It excludes the commit of the
+/// claim and the upload of the response, but not the round trip to the application.
+fn time_in_application(api: &Api, call: &Call, granted_at: Option<Timestamp>) -> Duration {
+    let Some(granted_at) = granted_at else { return Duration::MAX };
+    let until_now = api.backend.time().since(granted_at).to_std();
+    until_now.saturating_sub(call.arrived.elapsed())
 }
 
 /// Submits the end of an execution, without an error page for which there is no room.
@@ -384,7 +403,7 @@ async fn submit_outcome(
     }
 }
 
-fn advise_on(api: &Api, finished: &Finished<'_>, outcome: &Outcome, took: Option<Duration>) {
+fn advise_on(api: &Api, finished: &Finished<'_>, outcome: &Outcome) {
     let Some(advisor) = Advisor::of_operation(&api.policy, &finished.route) else { return };
     match (outcome, &finished.response) {
         (Outcome::Completed, Some((head, body))) => {
@@ -394,9 +413,6 @@ fn advise_on(api: &Api, finished: &Finished<'_>, outcome: &Outcome, took: Option
             if let Some(body) = body {
                 advisor.stored_body(head, body);
             }
-        }
-        (Outcome::Released, Some((head, body))) => {
-            advisor.released(head, body.as_deref(), took.unwrap_or_default());
         }
         (Outcome::Unknown { .. }, _) => advisor.lost(),
         _ => {}

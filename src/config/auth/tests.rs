@@ -186,7 +186,10 @@ fn settings_that_split_or_merge_a_users_keys_warn() {
     let forward = "[auth.forward]\nurl = 'https://a.test'\ntenant = 'app'\n\
                    caller_header = 'X-User'\nfrom = ['cookie:id']\n";
     let proxy = trusted("X-Tenant", "X-Secret") + "caller_header = 'X-User'\n";
-    let webhook = format!("{GUESTS}profile = 'webhook'\nnatural_key = ['/id']\nisolate = 'tenant'");
+    let webhook = format!(
+        "{GUESTS}profile = 'webhook'\nstore.500 = 'unknown'\n\
+         natural_key = ['/id']\nisolate = 'tenant'"
+    );
     for (auth, operation, expected) in [
         (passthrough("stable", "cookie:id"), "", "stable-cookie"),
         (passthrough("stable", "header:Cookie"), "", "stable-cookie"),
@@ -226,7 +229,7 @@ fn mix_in_which_a_retry_changes_its_keys_is_refused_unless_it_is_stored() {
         ("stable", "cookie:id", guests("app"), Some(GUEST)),
         ("rotating", "cookie:id", guests("app"), None),
         ("stable", "header:Authorization", guests("b"), None),
-        ("rotating", "cookie:id", guests("b") + "profile = 'webhook'\nheaders = ['Id']", None),
+        ("rotating", "cookie:id", guests("b") + "profile = 'webhook'\nstore.500 = 'unknown'", None),
         ("rotating", "header:Authorization", keys("b", "gateway"), Some(KEY)),
         ("rotating", "header:X-API-Key", keys("app", "gateway") + ISOLATED, Some(KEY)),
         ("rotating", "header:Cookie", keys("b", "gateway"), Some(KEY)),

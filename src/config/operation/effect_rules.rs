@@ -28,7 +28,7 @@ impl RouteMatch<'_> {
         body: Option<&[u8]>,
     ) -> bool {
         headers.insert(OUTCOME, HeaderValue::from_static("final"));
-        let response = ResponseParts { status, headers: &headers, body, attempt_no: 1 };
+        let response = ResponseParts::new(status, &headers, body);
         let rules = self.effect_rules(CallerKind::Verified, ResponseSource::Application);
         rules.effect(&response) == Effect::Store
     }
@@ -62,6 +62,7 @@ impl EffectRules {
             bodies: operation.body_rules.clone().map(|rules| rules as _),
             source,
             money: operation.money,
+            has_proxy: source == ResponseSource::Proxy,
             protocol: operation.protocol,
             retry_headers: matches!(
                 operation.profile,

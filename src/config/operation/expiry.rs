@@ -87,7 +87,7 @@ mod tests {
             ("money = true", Expiry::NotInherited),
             ("natural_key = ['/id']", Expiry::NotInherited),
             ("natural_key = ['/id']\non_unknown = 'expire'", Expiry::RequestsAndWorkers),
-            ("profile = 'webhook'\ntenant = 'a'\nheaders = ['Webhook-Id']", Expiry::NotInherited),
+            ("profile = 'webhook'\ntenant = 'a'\nstore.500 = 'unknown'", Expiry::NotInherited),
         ] {
             let text = format!("{DEFAULTS}[[operation]]\nmatch = 'POST /a'\n{settings}");
             let policy = parse(&text).unwrap();

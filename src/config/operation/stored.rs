@@ -6,7 +6,7 @@ use http::HeaderName;
 use protocol::policy::{STORED_HEADERS, StoreRuleError, StoreRules, check_stored_header};
 
 use super::body_rules;
-use super::lint::Draft;
+use super::lint::{Draft, UnknownText};
 use crate::config::Operation;
 use crate::config::syntax::section::Section;
 use crate::net::rpc;
@@ -22,6 +22,12 @@ const ANOTHER_KEY: &str = "the request may have executed, and a retry would get 
 
 /// The alternative to releasing every success.
 const BY_BODY: &str = "if the body says that nothing ran, match it with \"release\" = { … }";
+
+/// The keys of `store` that cover a 500.
+const RULES_FOR_500: [&str; 2] = ["500", "5xx"];
+
+/// These tell a proxy in front where to get the body, so a replay without them would be empty.
+const PROXY_HEADERS: [&str; 2] = ["x-accel-redirect", "x-sendfile"];
 
 /// Stored along with the content headers, because browsers and caches need them on a replay too.
 const BROWSER_HEADERS: [&str; 14] = [
@@ -48,6 +54,7 @@ fn is_always_stored(name: &HeaderName) -> bool {
         || rpc::ENCODINGS.contains(name)
         || STORED_HEADERS.contains(&name.as_str())
         || BROWSER_HEADERS.contains(&name.as_str())
+        || PROXY_HEADERS.contains(&name.as_str())
 }
 
 /// Whether a response header is stored if `store_headers` is `listed`.
@@ -86,10 +93,10 @@ pub(crate) fn statuses(
     };
     let is_money = draft.is_some_and(|draft| draft.money);
     if webhook && !is_money {
-        // A handler asks for redelivery by answering with anything but 2xx.
-        for class in ["3xx", "5xx"] {
-            rules.set(class, "release").expect("only 2xx cannot be released");
-        }
+        // A handler asks for redelivery by answering with anything but 2xx. But a 500 is also what
+        // a framework makes of an exception, which may follow the handler's work.
+        rules.set("3xx", "release").expect("only 2xx cannot be released");
+        require_rule_for_500(section, draft);
     }
     let Some(table) = section.table("store") else {
         return (!section.has("store")).then_some(rules);
@@ -98,7 +105,9 @@ pub(crate) fn statuses(
     for (status, at, effect) in
         table.entries().filter(|it| body_rules::effect_named(it.0).is_none())
     {
-        if effect == Some("release") && may_have_run(status, is_money) && !recognised {
+        let is_choice = webhook && !is_money && RULES_FOR_500.contains(&status);
+        if effect == Some("release") && may_have_run(status, is_money) && !recognised && !is_choice
+        {
             runs_twice(section, &at, status, is_money);
         }
         // A non-string value is rejected as an invalid effect.
@@ -119,6 +128,24 @@ pub(crate) fn statuses(
         }
     }
     sound.then_some(rules)
+}
+
+/// Makes a webhook choose between running an event again and blocking it. Until then, it blocks.
+fn require_rule_for_500(section: &Section<'_>, draft: Option<&Draft>) {
+    // With these, the next delivery runs or continues the handler under either rule.
+    let goes_on = |draft: &Draft| {
+        matches!(draft.on_unknown.value, UnknownText::Takeover | UnknownText::Resume)
+    };
+    let has_rule = |table: Section<'_>| table.entries().any(|it| RULES_FOR_500.contains(&it.0));
+    if draft.is_none_or(goes_on) || section.table("store").is_some_and(has_rule) {
+        return;
+    }
+    let message = "a webhook must say what its handler's 500 means: if the handler may have had an \
+                   effect by then, set store = { \"500\" = \"unknown\" }, which blocks the event; \
+                   if it rolls back or is safe to repeat, set store = { \"500\" = \"release\" }, \
+                   which lets the next delivery run \
+                   (docs/guides/webhooks.md#when-the-handler-fails)";
+    section.findings.error(&section.place("profile"), "webhook-failure", message);
 }
 
 /// Whether these statuses leave the outcome unknown but can be configured to release the key.

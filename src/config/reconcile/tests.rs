@@ -90,7 +90,7 @@ fn findings(text: &str) -> String {
 #[test]
 fn lookup_must_identify_one_request_by_received_values() {
     let (natural, account) = ("natural_key = ['/order', '/line']", "scope_by = ['header:Account']");
-    let webhook = "tenant = 'hooks'\nprofile = 'webhook'";
+    let webhook = "tenant = 'hooks'\nprofile = 'webhook'\nstore.500 = 'unknown'";
     for (callers, settings, lookup, expected) in [
         ("", "", "{key}", ""),
         (TENANTS, "", "{key}", "two tenants"),

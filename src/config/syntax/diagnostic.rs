@@ -104,8 +104,13 @@ const ADMISSION_RULES: &[&str] = &[
 
 /// Admission rules that an earlier release did not have. The policy file that a node reads at every
 /// start may break them, so the check must also disable the unsafe action.
-const NEWER_ADMISSION_RULES: &[&str] =
-    &["ambiguous-lookup", "anonymous-then-cookie", "money-not-found", "unlisted-api-key"];
+const NEWER_ADMISSION_RULES: &[&str] = &[
+    "ambiguous-lookup",
+    "anonymous-then-cookie",
+    "money-not-found",
+    "unlisted-api-key",
+    "webhook-failure",
+];
 
 /// Which rules reject a file.
 #[derive(Clone, Copy, PartialEq, Eq)]

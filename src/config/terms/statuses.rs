@@ -4,7 +4,7 @@ use protocol::policy::{ResponseSource, StoreRules, classify};
 use serde_json::{Map, Value};
 
 use crate::config::{CallerKind, OperationSettings};
-use crate::protocols::effect::EffectRules;
+use crate::protocols::effect::{EffectRules, ruling_status};
 
 const STATUSES: std::ops::RangeInclusive<u16> = 200..=599;
 
@@ -30,7 +30,7 @@ pub(super) fn overrides(
     }
     for status in STATUSES {
         let effect = rules.effect_of_status(status);
-        if effect != classify(&read, source, status, None, false, 1) {
+        if effect != classify(&read, source, ruling_status(&read, status), None, false, 1) {
             published.insert(status.to_string(), effect.as_str().into());
         }
     }

@@ -50,7 +50,7 @@ fn response_rows(operation: &OperationTerms) -> Rows {
         [("Statuses", &replay.store), ("Refused callers", &replay.store_unverified)]
     {
         if !statuses.is_empty() {
-            rows.push((topic, status_rules(statuses)));
+            rows.push((topic, status_rules(statuses, replay.trusts_limiter)));
         }
     }
     if !replay.store_by_body.is_empty() {
@@ -62,9 +62,15 @@ fn response_rows(operation: &OperationTerms) -> Rows {
     rows
 }
 
-fn status_rules(statuses: &Map<String, Value>) -> String {
+fn status_rules(statuses: &Map<String, Value>, trusts_limiter: bool) -> String {
     let rules = statuses.iter().map(|(status, result)| {
-        format!("A {status} response {}.", effect(result.as_str().unwrap_or_default()))
+        let exception = match status.as_str() {
+            "429" if trusts_limiter => {
+                ", unless it has `Retry-After` or shows a used-up rate limit"
+            }
+            _ => "",
+        };
+        format!("A {status} response {}{exception}.", effect(result.as_str().unwrap_or_default()))
     });
     rules.collect::<Vec<_>>().join(" ")
 }

@@ -105,7 +105,7 @@ fn form_that_may_redirect_gets_a_warning_unless_it_has_a_journal() {
         ("natural_key = ['form:basket']", true),
         ("natural_key = ['form:basket']\non_unknown = 'resume'", true),
         ("natural_key = ['form:basket']\non_unknown = 'resume'\njournal = 'required'", false),
-        ("natural_key = ['form:MessageSid']\nprofile = 'webhook'", false),
+        ("natural_key = ['form:MessageSid']\nprofile = 'webhook'\nstore.500 = 'unknown'", false),
         ("natural_key = ['/basket']", false),
         ("key_from = ['form:key']", false),
     ] {

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tracing::Instrument;
 
 use crate::auth::tenant::Identity;
-use crate::config::RouteMatch;
+use crate::config::{Mode, RouteMatch};
 use crate::gateway::Gateway;
 use crate::gateway::decision::{Decision, EntryPoint, Facts, Routed, decide};
 use crate::gateway::pipeline::Context;
@@ -124,6 +124,10 @@ impl Gateway {
             self.reserve(&holder, &memory, body, route.settings).await?;
         let context = Context::without_client(&route, &original.client);
         let mut located = self.locate(head, &body, context, &identity, &memory).await?;
+        if store.stored_name(&located.record.name)? != *name {
+            let search = self.search(head, Ok(&identity), Mode::Enforce);
+            located = Box::pin(search.follow_redirects(located)).await?;
+        }
         // The request is the record's own, also if its claim did not compare cookie pieces.
         if !located.record.is_bound_like(&generation.print) {
             located.record.pieces = None;

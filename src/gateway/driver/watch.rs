@@ -84,9 +84,6 @@ impl Watch {
         if !is_streaming {
             self.advisor.waited(took);
         }
-        if *effect == Effect::Release {
-            self.advisor.released(head, body.whole(), took);
-        }
         if *effect != Effect::Store {
             return;
         }

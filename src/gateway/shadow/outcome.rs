@@ -18,6 +18,7 @@ use crate::config::OperationSettings;
 use crate::gateway::exchange::UNSTORED_BYTES_MAX;
 use crate::gateway::store_policy::StorePolicy;
 use crate::net::rpc::RpcProtocol;
+use crate::protocols::effect::timing;
 use crate::protocols::{grpc, result_event};
 use crate::service::advice::{Advisor, Symptom};
 use crate::service::misrouted;
@@ -102,8 +103,7 @@ pub(super) async fn predict(
 impl ObservedResponse {
     async fn predict(self, request: SentRequest<'_>, ends: Instant) -> Prediction {
         let SentRequest { policy, operation, advisor, path, headers, started } = request;
-        let Self { head, arrived, body } = self;
-        let effect = |body| policy.effect(&head, body, 1);
+        let Self { mut head, arrived, body } = self;
         let (is_stored, limit) = policy.buffering(&head, 1);
         let has_progress = policy.shape().has_progress(head.status, &head.headers);
         let may_stream = is_stored && policy.may_stream(&head);
@@ -115,7 +115,9 @@ impl ObservedResponse {
                 advisor.streamed(operation.max_execution.to_std());
             }
             let is_unfinished = policy.shape().has_one_result(&head.headers);
-            return kept(&head, if is_unfinished { Effect::Unknown } else { effect(None) }, false);
+            let effect =
+                if is_unfinished { Effect::Unknown } else { policy.effect(&head, None, 1) };
+            return kept(&head, effect, false);
         };
         let fits = |body: &[u8]| body.len() as u64 <= policy.max_snapshot;
         let result = has_progress.then(|| result_event(&copy.bytes)).flatten();
@@ -129,11 +131,12 @@ impl ObservedResponse {
         }
         // An RPC server may send its headers before it starts work.
         let began = RpcProtocol::of_body(&head.headers).and(copy.began).unwrap_or(arrived);
+        timing::note_delay(&mut head, began - started);
         let is_live = operation.stream && policy.may_stream(&head);
         let is_slow = is_stored && !is_live && copy.ended - began > policy.buffer_wait;
         let is_cut = !has_progress && (is_slow || copy.bytes.len() as u64 > limit);
         let mut prediction = match copy.end {
-            _ if is_cut => kept(&head, effect(None), false),
+            _ if is_cut => kept(&head, policy.effect(&head, None, 1), false),
             End::Failed => Prediction::Unknown,
             // The rest was not seen, and is assumed to be ordinary.
             End::Abandoned | End::TooLarge if head.status.is_success() => {
@@ -141,9 +144,6 @@ impl ObservedResponse {
             }
             _ => kept(&head, policy.effect(&head, Some(&copy.bytes), 1), fits(&copy.bytes)),
         };
-        if matches!(prediction, Prediction::Released) {
-            advisor.released(&head, Some(&copy.bytes), arrived - started);
-        }
         if let Prediction::Stored(response) = &mut prediction {
             advisor.completed(&head, (!is_cut).then_some(&copy.bytes[..]), Some(headers));
             advisor.stored(&head, (!has_progress).then_some(copy.bytes.len() as u64));
@@ -154,6 +154,7 @@ impl ObservedResponse {
                 advisor.note(Symptom::BufferedStream, 0);
             }
             response.headers.extend(misrouted::shadow_mark(operation, path, &head, &copy.bytes));
+            response.headers.extend(policy.redirect_mark(&head));
         }
         prediction
     }

@@ -209,7 +209,7 @@ async fn forward_auth_notices_a_revocation_at_once_by_default() {
 #[tokio::test]
 async fn a_webhook_is_deduplicated_whatever_credential_its_retry_has() {
     let hook = "[[operation]]\nmatch = 'POST /orders'\ntenant = 'hooks'\nprofile = 'webhook'\n\
-                headers = ['Idempotency-Key']";
+                store.500 = 'unknown'\nheaders = ['Idempotency-Key']";
     let (served, _api) = start(&(passthrough("stable") + hook)).await;
     expect(&served, &[(ALICE, EXECUTED), (BOB, REPLAYED), (NOBODY, REPLAYED)]).await;
 }

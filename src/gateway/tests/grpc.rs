@@ -245,7 +245,7 @@ async fn outcome_without_a_status_is_never_replayed_as_success() {
 async fn transient_status_releases_the_key_only_if_the_connection_stays_open() {
     let bare = Act::End(":status: 200\ncontent-type: application/grpc\ngrpc-status: 14");
     let go_away = Act::GoAwayAfter(Reason::NO_ERROR);
-    let scripts: [(&[Act], usize); 9] = [
+    let scripts: [(&[Act], usize); 10] = [
         (&[go_away, bare], 1),
         (&[bare, go_away], 1),
         (&[bare, Act::Close], 1),
@@ -253,6 +253,7 @@ async fn transient_status_releases_the_key_only_if_the_connection_stays_open() {
         (&[bare], 2),
         (&[HEAD, Act::End("grpc-status: 8")], 2),
         (&[HEAD, go_away, Act::End("grpc-status: 16")], 2),
+        (&[HEAD, Act::Pause, Act::End("grpc-status: 14\ngrpc-retry-pushback-ms: 5")], 1),
         (&[HEAD, go_away, Act::End("grpc-status: 14\ngrpc-retry-pushback-ms: 5")], 2),
         (&[HEAD, go_away, Act::End("grpc-status: 14\nidempotency-outcome: retryable")], 2),
     ];

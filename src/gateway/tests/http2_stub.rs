@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use h2::Reason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -40,6 +41,8 @@ pub(in crate::gateway) enum Act {
     /// Sends a GOAWAY that includes the request.
     GoAwayAfter(Reason),
     Close,
+    /// Waits for a second.
+    Pause,
     /// Stops reading and writing, but keeps the connection open.
     Freeze,
 }
@@ -125,6 +128,9 @@ async fn serve(mut socket: TcpStream, shared: &Shared) -> io::Result<()> {
                     if matches!(act, Act::Freeze) {
                         return std::future::pending().await;
                     }
+                    if matches!(act, Act::Pause) {
+                        tokio::time::sleep(Duration::from_secs(1)).await;
+                    }
                     let Some(bytes) = encode(act, stream) else { return Ok(()) };
                     socket.write_all(&bytes).await?;
                 }
@@ -145,6 +151,7 @@ fn encode(act: Act, stream: u32) -> Option<Vec<u8>> {
         Act::Reset(reason) => frame(RST_STREAM, 0, stream, &u32::from(reason).to_be_bytes()),
         Act::GoAwayBefore(reason) => go_away(stream.saturating_sub(2), reason),
         Act::GoAwayAfter(reason) => go_away(stream, reason),
+        Act::Pause => Vec::new(),
         Act::Close | Act::Freeze => return None,
     })
 }

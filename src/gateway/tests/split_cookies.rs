@@ -87,7 +87,9 @@ async fn pieces_do_not_rename_the_record_of_a_request_that_is_accepted_without_t
 #[tokio::test]
 async fn pieces_are_ignored_where_a_whole_cookie_is() {
     let api_key = format!("authorization: Bearer {}", super::API_KEY);
-    let webhook = format!("{GUESTS}profile = 'webhook'\nheaders = ['Idempotency-Key']");
+    let webhook = format!(
+        "{GUESTS}profile = 'webhook'\nstore.500 = 'unknown'\nheaders = ['Idempotency-Key']"
+    );
     for (policy, header) in [
         (passthrough("mixed"), ALICE),
         (passthrough("rotating"), &api_key),

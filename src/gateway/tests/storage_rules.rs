@@ -1,5 +1,7 @@
 //! The gateway, shadow mode and middleware give a response the same effect on its key.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use protocol::command::{Grant, Replay};
 use protocol::internal::Command;
@@ -13,6 +15,7 @@ use super::stub::Stub;
 use crate::admission::BodyMemory;
 use crate::auth::tenant::issuer::{AUDIENCE, ISSUER, Key, claims, jwks, with};
 use crate::gateway::embedded::Finished;
+use crate::service::redirect::RedirectSource;
 
 /// A status, header lines and a body.
 type Reply = (u16, &'static str, &'static str);
@@ -22,17 +25,22 @@ const LOST: &str = "upstream connect error or disconnect/reset before headers. r
 const IN_PROGRESS: &str =
     "idempotency-problem: key-in-progress; retryable=?1; executed=unknown\r\n";
 
-const OPERATIONS: [&str; 4] = ["", "money = true", "natural_key = ['/id']", "profile = 'webhook'"];
+const WEBHOOK: &str = "profile = 'webhook'\nstore = { 500 = 'unknown' }";
+const OPERATIONS: [&str; 4] = ["", "money = true", "natural_key = ['/id']", WEBHOOK];
 
 /// Each reply with its effect under each of [`OPERATIONS`].
-const REPLIES: [(Reply, [Effect; 4]); 9] = [
+const REPLIES: [(Reply, [Effect; 4]); 13] = [
     ((201, "", "{}"), [Store; 4]),
     ((401, "", ""), [Release; 4]),
     ((422, "", "{}"), [Store, Store, Release, Release]),
-    ((500, "", "{}"), [Store, Store, Unknown, Release]),
+    ((500, "", "{}"), [Store, Store, Unknown, Unknown]),
     ((503, "", "busy"), [Release, Unknown, Release, Release]),
     ((503, "", LOST), [Unknown; 4]),
-    ((503, "", "no healthy upstream"), [Release; 4]),
+    ((503, "", "no healthy upstream"), [Release, Unknown, Release, Release]),
+    ((429, "", ""), [Release, Unknown, Release, Release]),
+    ((307, "location: https://shop.test/x/\r\n", ""), [Release; 4]),
+    ((307, "location: /receipt\r\n", ""), [Store, Store, Unknown, Release]),
+    ((200, "fly-replay: region=ams\r\n", ""), [Release; 4]),
     ((503, "idempotency-outcome: retryable\r\n", ""), [Release; 4]),
     ((409, IN_PROGRESS, "{}"), [Release, Release, Unknown, Release]),
 ];
@@ -79,13 +87,15 @@ async fn effects(caller: &Caller, settings: &str, reply: Reply) -> [Effect; 3] {
     for (name, value) in reply.1.lines().filter_map(|line| line.split_once(": ")) {
         response = response.header(name, value);
     }
-    let policy = super::policy(&text("enforce"));
+    let policy = Arc::new(super::policy(&text("enforce")));
+    let route = policy.matching(&http::Method::POST, "/x");
     let finished = Finished {
         journal: None,
         progress: None,
         steps: None,
         shape: Default::default(),
-        route: policy.matching(&http::Method::POST, "/x"),
+        redirects: Some(RedirectSource::new(&policy, &route, http::Uri::from_static("/x"))),
+        route,
         name: backend.name().unwrap(),
         grant: Grant {
             fence: protocol::Fence::from_number(1),

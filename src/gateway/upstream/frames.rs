@@ -45,22 +45,31 @@ impl Headers {
 pub(super) struct OutgoingFrames {
     headers: Headers,
     last_stream: u32,
+    has_written_data: bool,
 }
 
 impl OutgoingFrames {
     pub(super) fn new() -> Self {
-        Self { headers: Headers { skip: PREFACE_BYTES, ..Headers::default() }, last_stream: 0 }
+        let headers = Headers { skip: PREFACE_BYTES, ..Headers::default() };
+        Self { headers, last_stream: 0, has_written_data: false }
     }
 
     /// Consumes written bytes, and returns whether they open a stream.
     pub(super) fn opens_stream(&mut self, bytes: &[u8]) -> bool {
         let before = self.last_stream;
+        self.has_written_data = false;
         self.headers.read(bytes, |[_, _, _, kind, _flags, stream @ ..]| {
+            self.has_written_data |= kind == DATA;
             if kind == HEADERS {
                 self.last_stream = self.last_stream.max(u32::from_be_bytes(stream));
             }
         });
         self.last_stream > before
+    }
+
+    /// Whether the bytes that were consumed last began a part of a request's body.
+    pub(super) fn has_written_data(&self) -> bool {
+        self.has_written_data
     }
 }
 

@@ -2,11 +2,13 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
+use tokio::time::Instant;
 
 use super::sender::Sender;
 use super::version::RequestKind;
@@ -25,6 +27,8 @@ pub(crate) struct Reply {
     /// Whether the connection returns to the pool only on drop, so that it can still be probed.
     is_held: bool,
     has_ended: bool,
+    /// When the request's last bytes before the response's head were written.
+    request_end: Instant,
 }
 
 #[derive(Clone, Copy)]
@@ -42,13 +46,26 @@ impl Reply {
         connection: (Box<Connection>, Upstream),
         is_held: bool,
     ) -> Self {
+        let request_end = connection.0.watch.last_write();
         let (trailers, connection) = (Trailers::Dropped, Some(connection));
-        let mut reply =
-            Self { body, peeked: Bytes::new(), trailers, connection, is_held, has_ended: false };
+        let mut reply = Self {
+            body,
+            peeked: Bytes::new(),
+            trailers,
+            connection,
+            is_held,
+            has_ended: false,
+            request_end,
+        };
         if reply.body.is_end_stream() {
             reply.ended();
         }
         reply
+    }
+
+    /// How long the server has had the request.
+    pub(crate) fn since_request(&self) -> Duration {
+        self.request_end.elapsed()
     }
 
     /// Passes trailers on, for a response that is not stored.

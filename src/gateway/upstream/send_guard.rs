@@ -16,6 +16,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::frames::{OutgoingFrames, server_version};
 use crate::net::read_buffers;
@@ -48,6 +49,9 @@ pub(super) struct SendGuard {
     hides_writes: bool,
     /// Whether the socket has accepted a byte since the last [`SendGuard::arm`].
     touched: AtomicBool,
+    opened: Instant,
+    /// When the latest write of a request's bytes began, in nanoseconds since `opened`.
+    last_write: AtomicU64,
     /// Deadline for the first byte, in boot clock nanoseconds.
     first_byte_before: AtomicU64,
     /// Bytes received since the last [`SendGuard::arm`]; [`NEVER`] once the response head arrives.
@@ -68,6 +72,8 @@ impl GuardedSocket {
             clock,
             hides_writes: matches!(socket, Socket::Tls(_)),
             touched: AtomicBool::new(false),
+            opened: Instant::now(),
+            last_write: AtomicU64::new(0),
             first_byte_before: AtomicU64::new(NEVER),
             unanswered: AtomicU64::new(0),
             greeting: OnceLock::new(),
@@ -205,13 +211,24 @@ impl SendGuard {
         limit == NEVER || (self.clock)() < Duration::from_nanos(limit)
     }
 
-    fn written(&self, result: &Poll<io::Result<usize>>) {
+    /// When the request's latest bytes left. The server cannot have had them earlier.
+    pub(super) fn last_write(&self) -> Instant {
+        self.opened + Duration::from_nanos(self.last_write.load(Ordering::Relaxed))
+    }
+
+    fn note_write(&self, began: Instant) {
+        let nanos = u64::try_from((began - self.opened).as_nanos()).unwrap_or_default();
+        self.last_write.store(nanos, Ordering::Relaxed);
+    }
+
+    fn written(&self, result: &Poll<io::Result<usize>>, began: Instant) {
         let may_have_left = match result {
             Poll::Ready(Ok(bytes)) => *bytes > 0,
             Poll::Ready(Err(_)) => self.hides_writes,
             Poll::Pending => false,
         };
         if may_have_left {
+            self.note_write(began);
             self.touched.store(true, Ordering::Release);
         }
     }
@@ -254,13 +271,17 @@ impl AsyncWrite for GuardedSocket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.before_write()?;
+        let began = Instant::now();
         let result = Pin::new(&mut self.socket).poll_write(cx, bytes);
         if let (Some(frames), Poll::Ready(Ok(count))) = (&mut self.frames, &result)
             && !frames.opens_stream(&bytes[..*count])
         {
+            if frames.has_written_data() {
+                self.watch.note_write(began);
+            }
             return result;
         }
-        self.watch.written(&result);
+        self.watch.written(&result, began);
         if self.discards_rest(&result) { Poll::Ready(Ok(bytes.len())) } else { result }
     }
 
@@ -274,8 +295,9 @@ impl AsyncWrite for GuardedSocket {
             return self.poll_write(cx, first.map_or(&[], |slice| slice));
         }
         self.before_write()?;
+        let began = Instant::now();
         let result = Pin::new(&mut self.socket).poll_write_vectored(cx, slices);
-        self.watch.written(&result);
+        self.watch.written(&result, began);
         if self.discards_rest(&result) {
             return Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()));
         }
@@ -346,11 +368,33 @@ mod tests {
         assert!(watch.touched());
     }
 
+    #[tokio::test]
+    async fn upload_moves_the_end_of_a_request_and_a_ping_does_not() {
+        let (mut wire, watch, _peer) = connected(stopped_clock(Arc::default())).await;
+        let mut moves_end = async |frames: Option<OutgoingFrames>, bytes: &[u8]| {
+            wire.frames = frames.or(wire.frames.take());
+            tokio::time::sleep(Duration::from_millis(2)).await;
+            let before = watch.last_write();
+            wire.write_all(bytes).await.unwrap();
+            watch.last_write() > before
+        };
+        assert!(moves_end(None, b"POST").await);
+        assert!(moves_end(None, b"body").await);
+
+        assert!(!moves_end(Some(OutgoingFrames::new()), &[b'P'; 24]).await);
+        let (headers, data, ping) = (1, 0, 6);
+        for (kind, expected) in [(headers, true), (data, true), (ping, false)] {
+            assert_eq!(moves_end(None, &[0, 0, 0, kind, 0, 0, 0, 0, 1]).await, expected, "{kind}");
+        }
+    }
+
     fn watch(hides_writes: bool) -> SendGuard {
         SendGuard {
             clock: Arc::new(|| Duration::ZERO),
             hides_writes,
             touched: AtomicBool::new(false),
+            opened: Instant::now(),
+            last_write: AtomicU64::new(0),
             first_byte_before: AtomicU64::new(NEVER),
             unanswered: AtomicU64::new(0),
             greeting: OnceLock::new(),
@@ -390,9 +434,9 @@ mod tests {
     fn a_failed_write_proves_nothing_within_tls() {
         for hides_writes in [false, true] {
             let watch = watch(hides_writes);
-            watch.written(&Poll::Pending);
+            watch.written(&Poll::Pending, Instant::now());
             assert!(!watch.touched());
-            watch.written(&Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())));
+            watch.written(&Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())), Instant::now());
             assert_eq!(watch.touched(), hides_writes);
         }
     }

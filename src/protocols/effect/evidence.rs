@@ -110,7 +110,7 @@ fn oncegate(reply: &Reply<'_>) -> Option<Evidence> {
 fn proxy_status(reply: &Reply<'_>) -> Option<Evidence> {
     let lines = reply.parts.headers.get_all("proxy-status").iter().filter(|_| reply.status >= 500);
     let members = lines.flat_map(|line| line.to_str().unwrap_or_default().split(','));
-    let members = members.filter(|member| !is_weak_nginx_report(member) || is_nginx_page(reply));
+    let members = members.filter(|member| !is_weak_nginx_report(member) || is_grpc_page(reply));
     let parameters = members.flat_map(|member| member.split(';'));
     let errors = parameters.filter_map(|parameter| parameter.trim().strip_prefix("error="));
     // Envoy also adds this one to the API's own error, if a limit keeps it from retrying.
@@ -130,23 +130,18 @@ fn proxy_status(reply: &Reply<'_>) -> Option<Evidence> {
 
 /// Whether a member of `Proxy-Status` lacks the `bytes-received=0` of the guide's nginx block.
 ///
-/// Users may have a block that checks only `$upstream_bytes_sent`. nginx sets that variable late,
-/// so such a block also marks a 502 or a 504 that the handler has sent.
+/// The guide's block for gRPC lacks it. So does a block that checks only `$upstream_bytes_sent`.
+/// nginx sets that variable late, so such a block also marks errors that follow the handler's work.
 fn is_weak_nginx_report(member: &str) -> bool {
     member.split(';').map(str::trim).eq(["nginx", "error=connection_refused"])
 }
 
-/// Whether nginx has written the response itself: its default page, or an error page for gRPC.
-fn is_nginx_page(reply: &Reply<'_>) -> bool {
-    let heading = match reply.status {
-        502 => "<center><h1>502 Bad Gateway</h1></center>",
-        _ => "<center><h1>504 Gateway Time-out</h1></center>",
-    };
-    let is_default = reply.text.starts_with("<html>") && reply.text.contains(heading);
+/// Whether the response is nginx's error page for gRPC.
+fn is_grpc_page(reply: &Reply<'_>) -> bool {
     // A bridge from gRPC to JSON keeps the handler's `grpc-status`.
     let is_bridged =
         reply.header("content-type").is_some_and(|it| it.starts_with("application/json"));
-    is_default || (reply.has("grpc-status") && !is_bridged)
+    reply.has("grpc-status") && !is_bridged
 }
 
 /// Envoy, which Istio, Consul and many ingress controllers run.

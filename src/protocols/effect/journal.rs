@@ -4,9 +4,9 @@ use http::{HeaderMap, HeaderName};
 use protocol::internal::journal::{Expectation, Marker, Miss, Progress, has_flag, is_marker, word};
 use protocol::policy::{Effect, ResponseSource};
 
-use super::evidence::{self, Evidence};
+use super::evidence::Evidence;
 use super::report::report;
-use super::{EffectRules, ResponseParts, exact_rule};
+use super::{EffectRules, ResponseParts, exact_rule, is_rerouted};
 use crate::protocols::Protocol;
 
 /// Identifies the journal in a request, and carries the marker in a response.
@@ -34,6 +34,7 @@ impl EffectRules {
         };
         let mut effect = rules.effect(response);
         let status = match self.json_rpc_status(response).unwrap_or_else(|| self.status(response)) {
+            _ if is_rerouted(response.headers) => 421,
             // GraphQL also rejects requests with 200.
             200..300 if effect != Effect::Store => 400,
             status => status,
@@ -43,6 +44,10 @@ impl EffectRules {
         let needs_report = expected.doubts_rejection || expected.access.needs_journal();
         let steps = marker.filter(|_| needs_report).and_then(report);
         let progress = expected.read(status, marker, steps.as_deref());
+        // The library's word that the handler has not begun is as good as a limiter's headers.
+        if status == 429 && progress == Progress::Missed(Miss::Answered) {
+            effect = Self { money: false, ..rules.clone() }.effect(response);
+        }
         // Where only successes are stored, the status of a form's redirect does not show whether it
         // is one. A required journal does.
         let is_unclear_redirect = (301..=303).contains(&status)
@@ -67,7 +72,7 @@ impl EffectRules {
             Progress::Failed
                 if expected.access.is_ordinary()
                     && effect == Effect::Release
-                    && evidence::of(response) == Some(Evidence::NotExecuted) =>
+                    && self.evidence(response) == Some(Evidence::NotExecuted) =>
             {
                 Progress::Missed(Miss::Unforwarded(status))
             }
@@ -98,6 +103,7 @@ impl EffectRules {
             Progress::Rejected if effect == Effect::Unknown && status < 400 => {
                 Progress::Missed(Miss::UnmarkedError(status))
             }
+            Progress::Rejected if effect == Effect::Unknown && status == 429 => Progress::Failed,
             Progress::Missed(Miss::Answered) if effect == Effect::Unknown => {
                 Progress::Missed(Miss::NotBegun(status))
             }
@@ -113,7 +119,7 @@ impl EffectRules {
     /// find out whether its steps had effects.
     pub(crate) fn stores_rejections(&self) -> bool {
         let headers = &HeaderMap::new();
-        let rejection = ResponseParts { status: 404, headers, body: None, attempt_no: 1 };
+        let rejection = ResponseParts::new(404, headers, None);
         self.protocol == Protocol::Http
             && self.request.rpc.is_none()
             && !self.retry_headers

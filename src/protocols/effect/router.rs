@@ -13,8 +13,8 @@ use super::journal::JOURNAL;
 use super::{OUTCOME, ResponseParts};
 use crate::net::body::decompress;
 
-/// Whether a stored status may be a router's. Its 307 and 308 release the key, and its 302 looks
-/// like that of a handler which has added to `/orders/` and then shows `/orders`.
+/// Whether a stored status may be a router's. Its 307 and 308 to another spelling release the key,
+/// and its 302 looks like that of a handler which has added to `/orders/` and then shows `/orders`.
 pub(crate) fn may_send(status: u16) -> bool {
     matches!(status, 301 | 404 | 405)
 }
@@ -140,7 +140,7 @@ pub(crate) fn handler_mark(status: u16, headers: &HeaderMap) -> Option<StoredHea
 /// Corrects the `usual` effect where it could not be undone later. `respelled` is the hash of a
 /// path that is not spelled as its route is.
 pub(super) fn effect(response: &ResponseParts<'_>, respelled: u32, usual: Effect) -> Effect {
-    let ResponseParts { status, headers, body, attempt_no } = *response;
+    let ResponseParts { status, headers, body, attempt_no, .. } = *response;
     let location = || redirected_path(headers.get(LOCATION)?.as_bytes());
     // A release after a takeover does not free the key, but lets the next attempt take over.
     let is_takeover = usual == Effect::Store && attempt_no > 1;

@@ -53,8 +53,6 @@ const NEVER_SENT: &[Reply<'_>] = &[
     (521, "server: cloudflare", "error code: 521"),
     (502, "proxy-status: inner; error=connection_refused, outer; received-status=502", ""),
     (502, nginx_report!("; bytes-received=0"), "a custom page"),
-    (502, nginx_report!(""), NGINX_502),
-    (504, nginx_report!(", outer; received-status=504"), NGINX_504),
     (502, nginx_report!("\ngrpc-status: 14"), ""),
 ];
 
@@ -64,7 +62,8 @@ const LOST: &[Reply<'_>] = &[
     (503, "retry-after: 1", reset!("reset reason: remote reset")),
     (503, ENVOY, reset!("reset reason: remote refused stream reset")),
     (504, nginx_report!(""), "the provider timed out"),
-    (504, nginx_report!(""), NGINX_502),
+    (502, nginx_report!(""), NGINX_502),
+    (504, nginx_report!(", outer; received-status=504"), NGINX_504),
     (502, nginx_report!(", outer; received-status=502"), ""),
     (502, nginx_report!(""), r#"{"provider":"<center><h1>502 Bad Gateway</h1></center>"}"#),
     (504, nginx_report!("\ngrpc-status: 4\ncontent-type: application/json"), "{}"),
@@ -129,21 +128,29 @@ pub(in crate::protocols) fn rules(settings: &str, source: ResponseSource) -> Eff
     policy.matching(&http::Method::POST, "/x").effect_rules(CallerKind::Verified, source)
 }
 
-pub(in crate::protocols) fn effect(
-    rules: &EffectRules,
-    (status, lines, body): Reply<'_>,
-) -> Effect {
+pub(in crate::protocols) fn effect(rules: &EffectRules, reply: Reply<'_>) -> Effect {
+    effect_if(rules, reply, false)
+}
+
+fn effect_if(rules: &EffectRules, (status, lines, body): Reply<'_>, is_late: bool) -> Effect {
     let lines = lines.lines().filter_map(|line| line.split_once(": "));
     let headers = &lines.map(|(name, it)| (name.parse().unwrap(), it.parse().unwrap())).collect();
-    rules.effect(&ResponseParts { status, headers, body: Some(body.as_bytes()), attempt_no: 1 })
+    let response = ResponseParts::new(status, headers, Some(body.as_bytes()));
+    rules.effect(&ResponseParts { is_late, ..response })
 }
 
 #[test]
 fn proxy_replies_are_classified_by_whether_the_request_was_sent() {
     for (settings, source) in OPERATIONS.iter().flat_map(|it| [(it, Application), (it, Proxy)]) {
         let rules = rules(settings, source);
-        for reply in NEVER_SENT {
-            assert_eq!(effect(&rules, *reply), Release, "{settings} {source:?} {reply:?}");
+        // A payment's handler may have passed the page on.
+        let proven = if (*settings, source) == (MONEY, Application) { Unknown } else { Release };
+        for (reply, is_late) in NEVER_SENT.iter().flat_map(|it| [(*it, false), (*it, true)]) {
+            assert_eq!(
+                effect_if(&rules, reply, is_late),
+                proven,
+                "{settings} {source:?} {reply:?}"
+            );
         }
         for reply in LOST {
             assert_eq!(effect(&rules, *reply), Unknown, "{settings} {source:?} {reply:?}");
@@ -180,7 +187,7 @@ fn proof_does_not_override_a_stricter_rule_or_declaration_or_an_incomplete_body(
     }
     let line = ("proxy-status".parse().unwrap(), "a; error=dns_error".parse().unwrap());
     let headers = &HeaderMap::from_iter([line]);
-    let truncated = ResponseParts { status: 502, headers, body: None, attempt_no: 1 };
+    let truncated = ResponseParts::new(502, headers, None);
     assert_eq!(rules.effect(&truncated), Unknown);
 }
 
@@ -198,9 +205,117 @@ fn money_and_proxies_never_release_a_server_error_without_proof() {
         for rules in [&money, &proxy] {
             assert_eq!(effect(rules, (503, "idempotency-outcome: retryable", "")), Release);
             assert_eq!(effect(rules, (500, "idempotency-outcome: retryable", "")), Release);
-            assert_eq!(rules.effect_of_status(429), Release);
+            assert_eq!(effect(rules, (429, "retry-after: 1", "")), Release);
         }
         assert_eq!(effect(&proxy, (503, "retry-after: 1", "")), Release, "{settings}");
+    }
+}
+
+#[test]
+fn late_503_releases_only_with_proof_or_a_rule() {
+    let rule = "store = { 503 = 'release' }";
+    let grpc = "content-type: application/grpc\ngrpc-status: 14\ngrpc-retry-pushback-ms: 5";
+    for (settings, source, reply, late) in [
+        ("", Application, (503, "", ""), Unknown),
+        ("", Application, (503, "retry-after: 1", ""), Unknown),
+        ("", Proxy, (503, "retry-after: 1", ""), Unknown),
+        ("", Application, (200, grpc, ""), Unknown),
+        (WEBHOOK, Application, (503, "", ""), Unknown),
+        (IDEMPOTENT, Application, (503, "", ""), Unknown),
+        ("profile = 'stripe'", Application, (503, "stripe-should-retry: true", ""), Unknown),
+        ("store = { 5xx = 'release' }", Application, (503, "", ""), Unknown),
+        ("", Application, (503, "idempotency-outcome: retryable", ""), Release),
+        ("", Application, (429, "", ""), Release),
+        (rule, Application, (503, "", ""), Release),
+        (rule, Proxy, (503, "retry-after: 1", ""), Release),
+    ] {
+        let rules = rules(settings, source);
+        let effects = [false, true].map(|is_late| effect_if(&rules, reply, is_late));
+        assert_eq!(effects, [Release, late], "{settings} {source:?} {reply:?}");
+    }
+}
+
+#[test]
+fn money_releases_only_the_429_of_a_rate_limiter() {
+    let (money, ordinary) = (rules(MONEY, Application), rules("", Application));
+    let declared = rules("money = true\nstore = { 429 = 'release' }", Application);
+    for (lines, expected) in [
+        ("", Unknown),
+        ("x-ratelimit-remaining: 99\nx-ratelimit-reset: 0", Unknown),
+        ("x-ratelimit-remaining: ", Unknown),
+        ("ratelimit: limit=10, remaining=9, reset=0", Unknown),
+        ("ratelimit: \"api\";r=10;t=0", Unknown),
+        ("x-items-remaining: 0", Unknown),
+        ("retry-after: 3", Release),
+        ("ratelimit-remaining: 0", Release),
+        ("x-rate-limit-remaining: 0", Release),
+        ("x-ratelimit-remaining-hour: 7\nx-ratelimit-remaining-minute: 0", Release),
+        ("ratelimit: limit=10, remaining=0, reset=5", Release),
+        ("ratelimit: \"day\"; r=7; t=9, \"burst\"; r=0; t=1", Release),
+        ("idempotency-outcome: retryable", Release),
+    ] {
+        let effects = [&money, &ordinary, &declared].map(|rules| effect(rules, (429, lines, "")));
+        assert_eq!(effects, [expected, Release, Release], "{lines}");
+    }
+}
+
+#[test]
+fn retry_header_of_a_provider_releases_no_server_error_of_a_payment() {
+    for (profile, line) in
+        [("stripe", "stripe-should-retry: true"), ("adyen", "transient-error: true")]
+    {
+        let ordinary = rules(&format!("profile = '{profile}'"), Application);
+        let money = rules(&format!("profile = '{profile}'\n{MONEY}"), Application);
+        assert_eq!(effect(&ordinary, (500, line, "")), Release);
+        assert_eq!(effect(&money, (500, line, "")), Unknown);
+        assert_eq!(effect(&money, (409, line, "")), Release);
+    }
+}
+
+#[test]
+fn final_response_never_releases_its_key() {
+    let releasing = "profile = 'webhook'\nstore = { 500 = 'release' }";
+    for settings in OPERATIONS.into_iter().chain([releasing, IDEMPOTENT]) {
+        let rules = rules(settings, Application);
+        for status in 200..=599 {
+            let effect = effect(&rules, (status, "idempotency-outcome: final\nretry-after: 1", ""));
+            assert_ne!(effect, Release, "{settings} {status}");
+        }
+    }
+}
+
+#[test]
+fn request_that_the_edge_is_to_run_elsewhere_is_released() {
+    let (header, json) =
+        ("fly-replay: region=ams", "content-type: application/vnd.fly.replay+json");
+    for settings in OPERATIONS.into_iter().chain(["profile = 'graphql'"]) {
+        let rules = rules(settings, Application);
+        for reply in [(200, header, ""), (409, header, ""), (307, header, ""), (200, json, "{}")] {
+            assert_eq!(effect(&rules, reply), Release, "{settings} {reply:?}");
+        }
+        let declared = format!("{header}\nidempotency-outcome: final");
+        assert_eq!(effect(&rules, (200, &declared, "")), Store, "{settings}");
+    }
+}
+
+#[test]
+fn new_webhook_must_say_what_a_500_means_and_a_stored_one_blocks() {
+    let (file, silent) = (Path::new("p"), text(WEBHOOK));
+    assert_eq!(Policy::parse(file, &silent).unwrap_err().findings[0].rule, "webhook-failure");
+    assert_eq!(Policy::parse_at_startup(file, &silent).unwrap().1[0].rule, "webhook-failure");
+    assert_eq!(rules(WEBHOOK, Application).effect_of_status(500), Unknown);
+
+    for (settings, expected) in [
+        ("store = { 500 = 'unknown' }", Unknown),
+        ("store = { 500 = 'release' }", Release),
+        ("store = { 5xx = 'release' }", Release),
+        ("[defaults]\nstore = { 500 = 'unknown' }", Unknown),
+        (MONEY, Unknown),
+        (&format!("on_unknown = 'takeover'\n{IDEMPOTENT}"), Unknown),
+    ] {
+        let settings = format!("{WEBHOOK}\n{settings}");
+        assert_eq!(Policy::parse(file, &text(&settings)).unwrap().1, [], "{settings}");
+        assert_eq!(rules(&settings, Application).effect_of_status(500), expected, "{settings}");
     }
 }
 
@@ -225,7 +340,7 @@ fn problems_of_another_oncegate_are_classified_by_execution() {
                 Executed::Unknown if code == Code::KeyInProgress && keeps_key => Release,
                 Executed::Yes | Executed::Unknown => Unknown,
             };
-            let first = ResponseParts { status, headers, body: Some(&[]), attempt_no: 1 };
+            let first = ResponseParts::new(status, headers, Some(&[]));
             let rules = rules(settings, Application);
             assert_eq!(rules.effect(&first), expected, "{code:?} {errors:?} {settings}");
             assert_ne!(rules.effect(&ResponseParts { attempt_no: 2, ..first }), Release);
@@ -252,9 +367,11 @@ fn published_terms_show_the_rules_that_take_effect() {
         terms["operations"][0]["replay"].clone()
     };
     assert_eq!(replay("", Application)["store"], json!({}));
-    assert_eq!(replay(MONEY, Application)["store"], json!({ "503": "unknown" }));
-    assert_eq!(replay(WEBHOOK, Application)["store"]["5xx"], "release");
-    assert_eq!(replay(WEBHOOK, Proxy)["store"], json!({ "3xx": "release", "4xx": "release" }));
+    assert_eq!(replay(MONEY, Application)["store"], json!({ "429": "unknown", "503": "unknown" }));
+    assert_eq!(replay(WEBHOOK, Application)["store"]["5xx"], "unknown");
+    let released = format!("{WEBHOOK}\nstore = {{ 500 = 'release' }}");
+    assert_eq!(replay(&released, Application)["store"]["500"], "release");
+    assert_eq!(replay(&released, Proxy)["store"].get("500"), None);
     assert_eq!(replay("", Application).get("store_unverified"), None);
     let anonymous = replay("tenant = 'public'", Application);
     assert_eq!(anonymous["store_unverified"], json!({ "403": "release" }));
@@ -295,10 +412,7 @@ fn body_rules_decide_responses_that_declare_no_outcome() {
     let headers = &HeaderMap::from_iter([(CONTENT_ENCODING, HeaderValue::from_static("zstd"))]);
     let compressed = zstd::encode_all(&b"fail"[..], 1).unwrap();
     for (body, expected) in [(Some(&compressed[..]), Release), (None, Unknown)] {
-        assert_eq!(
-            rules.effect(&ResponseParts { status: 200, headers, body, attempt_no: 1 }),
-            expected
-        );
+        assert_eq!(rules.effect(&ResponseParts::new(200, headers, body)), expected);
     }
     let terms = PublishedTerms::of(&policy(settings), None).to_json();
     assert_eq!(terms["operations"][0]["replay"]["store_by_body"]["release"][1][""][0], "fail");

@@ -108,7 +108,7 @@ impl EffectRules {
             status: http_status(rpc.code),
             headers: &rpc.metadata,
             body: response.body.map(|_| rpc.message.as_bytes()),
-            attempt_no: response.attempt_no,
+            ..*response
         };
         // A handler that has charged may return the `no healthy upstream` of a call that it made.
         // So a message proves that nothing ran only if the user has declared a proxy.
@@ -234,7 +234,10 @@ mod tests {
         let frame = trailer_frame(&parse_trailers(trailers.as_bytes()));
         let [first, second] = [(trailers, &[][..]), ("", &frame[..])].map(|(lines, body)| {
             let headers = &parse_trailers([content_type, lines].concat().as_bytes());
-            rules.effect(&ResponseParts { status: 200, headers, body: Some(body), attempt_no })
+            rules.effect(&ResponseParts {
+                attempt_no,
+                ..ResponseParts::new(200, headers, Some(body))
+            })
         });
         assert_eq!(first, second, "{trailers}");
         first
@@ -247,7 +250,7 @@ mod tests {
             ("", Application, 1, &[0, 3, 5, 6, 7, 9, 10, 11, 12][..], &[8, 14, 16][..]),
             ("", Application, 2, &[0, 3, 5, 7, 9, 11, 12], &[8, 14, 16]),
             ("", Proxy, 1, &[0, 3, 5, 6, 7, 9, 10, 11, 12], &[8, 16]),
-            ("money = true", Application, 1, &[0, 3, 5, 6, 7, 9, 10, 11, 12], &[8, 16]),
+            ("money = true", Application, 1, &[0, 3, 5, 6, 7, 9, 10, 11, 12], &[16]),
             (natural, Application, 1, &[0], &[3, 5, 6, 7, 8, 9, 10, 11, 12, 14, 16]),
             (
                 "store = { '500' = 'store', '4xx' = 'release', '429' = 'unknown' }",
@@ -284,6 +287,20 @@ mod tests {
             for (source, expected) in [(Application, Unknown), (Proxy, Release)] {
                 assert_eq!(effect(&rules("money = true", source), &trailers, 1), expected);
             }
+        }
+    }
+
+    #[test]
+    fn exhausted_resource_releases_a_payment_only_with_a_pushback_or_a_rule() {
+        for (settings, metadata, expected) in [
+            ("", "", Unknown),
+            ("", "grpc-retry-pushback-ms: -1", Unknown),
+            ("", "grpc-retry-pushback-ms: 50", Release),
+            ("store = { 429 = 'release' }", "", Release),
+        ] {
+            let rules = rules(&format!("money = true\n{settings}"), Application);
+            let trailers = format!("grpc-status: 8\n{metadata}");
+            assert_eq!(effect(&rules, &trailers, 1), expected, "{settings} {metadata}");
         }
     }
 

@@ -24,9 +24,7 @@ const TOO_LARGE: &str = "The client gets 413, although the request would pass wi
 pub(super) fn entry(subject: Subject<'_>, symptom: &Symptom, seen: Evidence<'_>) -> Option<Entry> {
     let tally = seen.tally;
     let mut entry = match symptom {
-        Symptom::StoredRefusal { .. } | Symptom::Unrouted | Symptom::Rerouted { .. } => {
-            storage::entry(subject, symptom, seen)
-        }
+        Symptom::StoredRefusal { .. } | Symptom::Unrouted => storage::entry(subject, symptom, seen),
         Symptom::RoutineRetryAfter => None,
         Symptom::BufferedStream => buffered_stream(subject),
         Symptom::LongStream => timeouts::long_stream(subject, tally.measure),

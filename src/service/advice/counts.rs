@@ -46,9 +46,6 @@ pub(crate) struct Counts {
     /// The executions of a key and request that had already run under another credential.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) repeated: u64,
-    /// The 503s that freed their key, although the handler may have gone on.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub(super) late_releases: u64,
     /// The attempts in which the operation's `references` were looked up.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) with_references: u64,
@@ -82,7 +79,7 @@ pub(crate) struct StatusCounts {
     pub(crate) stored: u64,
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) replayed: u64,
-    /// All but the successes that only asked the edge to send the request elsewhere.
+    /// Equal to `stored`, except that earlier releases leave out a stored `Fly-Replay`.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) ordinary: u64,
     /// Equal to `stored`. A node of 0.10.0 offers a `store` rule while this or `ordinary` is zero.
@@ -158,7 +155,6 @@ impl Counts {
         add(&mut self.unknown, other.unknown);
         add(&mut self.lost_on_reuse, other.lost_on_reuse);
         add(&mut self.repeated, other.repeated);
-        add(&mut self.late_releases, other.late_releases);
         add(&mut self.with_references, other.with_references);
         self.found_references.extend(other.found_references.iter().cloned());
         self.last_seen = self.last_seen.max(other.last_seen);

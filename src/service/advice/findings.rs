@@ -12,11 +12,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::counts::Counts;
-use super::responses::FLY_REPLAY;
 use super::site::Site;
 use crate::config::OperationSettings;
 use crate::problem::Code;
-use crate::protocols::effect::exact_rule;
 
 /// Declines and validation errors. They are outcomes, which a retry is meant to get again.
 const ORDINARY_ERRORS: [u16; 9] = [400, 402, 403, 409, 410, 412, 413, 415, 422];
@@ -61,7 +59,7 @@ pub(super) fn of(
         return Vec::new();
     }
 
-    let mut findings = Vec::from_iter(late_release(counts, settings));
+    let mut findings = Vec::new();
 
     let unprotected = counts.unprotected.saturating_sub(counts.turned_away);
     if unprotected > 0 && !has(requires_key) {
@@ -120,24 +118,6 @@ fn unmatched_references(counts: &Counts, settings: &OperationSettings) -> Option
     joined(unmatched.cloned()).filter(|_| counts.with_references > 0)
 }
 
-/// The one finding that is a question, and stays until the route's `settings` answer it.
-pub(super) fn late_release(
-    counts: &Counts,
-    settings: Option<&OperationSettings>,
-) -> Option<Finding> {
-    let is_answered = settings.is_some_and(|settings| {
-        settings.is_exempt || settings.money || declares_unavailable(settings)
-    });
-    let seen = "a 503 freed its key after the handler had run for a second or more";
-    (counts.late_releases > 0 && !is_answered)
-        .then(|| texts::LATE_RELEASE.finding(format!("{seen} ({})", counts.late_releases)))
-}
-
-/// Whether the route has a rule for 503, or a journal that continues the work of its handler.
-pub(super) fn declares_unavailable(settings: &OperationSettings) -> bool {
-    exact_rule(&settings.store, 503).is_some() || settings.resume.is_some()
-}
-
 /// `[defaults]` can require a key of a `PUT`, or of a route that `protect = "listed"` leaves out,
 /// to no effect.
 fn requires_key(settings: &OperationSettings) -> bool {
@@ -167,9 +147,6 @@ fn needed_headers(counts: &Counts, settings: Option<&OperationSettings>) -> Opti
 
     let mut headers: BTreeSet<&str> = counts.omitted_headers();
     headers.retain(|name| !is_stored_now(name) && (needs_cookie || *name != SET_COOKIE.as_str()));
-
-    // It has advice of its own. If it were stored, the edge would send every retry on again.
-    headers.remove(FLY_REPLAY);
     joined(headers.into_iter().map(str::to_owned))
 }
 

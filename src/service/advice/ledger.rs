@@ -214,18 +214,12 @@ impl Ledger {
         let mut report = Vec::from_iter(routes.into_iter().map(|(site, counts)| {
             let settings = site.operation(policy).map(|route| &**route.settings);
             let present = settings.map_or(SettingsDigest::UNKNOWN, |settings| settings.digest);
-            let mut findings = findings::of(site, &counts.under(present), settings);
+            let findings = findings::of(site, &counts.under(present), settings);
             let marks =
                 |advice: &Advice| advice.site == *site && advice.tally.settings.applies_to(present);
             let needs_attention = !findings.is_empty() || advice.iter().any(marks);
 
-            // An unrelated change, such as a longer timeout, must not hide a second execution.
-            let counts = counts.total();
-            if let Some(question) = findings::late_release(&counts, settings) {
-                findings.retain(|finding| finding.code != question.code);
-                findings.insert(0, question);
-            }
-            RouteReport { site, settings, counts, findings, needs_attention }
+            RouteReport { site, settings, counts: counts.total(), findings, needs_attention }
         }));
         report.sort_by_key(|route| {
             let has_money = route.settings.is_some_and(|settings| settings.money);

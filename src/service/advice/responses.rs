@@ -8,9 +8,6 @@ use crate::config::OperationSettings;
 use crate::net::body::decompress;
 use crate::protocols::effect::OUTCOME;
 
-/// Asks Fly's edge to send the request to another region.
-pub(super) const FLY_REPLAY: &str = "fly-replay";
-
 /// Statuses that find fault with the request itself, so that waiting cannot help.
 const FINAL_REFUSALS: [u16; 7] = [400, 402, 404, 405, 410, 415, 422];
 
@@ -107,10 +104,6 @@ pub(super) fn refusal(
 
     let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let media_type = media_type.unwrap_or_default();
-    if headers.contains_key(FLY_REPLAY) || media_type.starts_with("application/vnd.fly.replay") {
-        return Some(Symptom::Rerouted { status, is_empty: body.is_some_and(is_blank) });
-    }
-
     if status == 404 {
         // A payment's own errors are documents or pages, and a stuck one is worth a doubtful hint.
         let is_bare = media_type.is_empty() || media_type.starts_with("text/plain");
@@ -122,11 +115,6 @@ pub(super) fn refusal(
 
     let may_pass = (400..500).contains(&status) && !FINAL_REFUSALS.contains(&status);
     (may_pass && headers.contains_key(RETRY_AFTER)).then_some(Symptom::StoredRefusal { status })
-}
-
-/// Whether the `store` rule for an empty body would match.
-fn is_blank(body: &[u8]) -> bool {
-    body.trim_ascii().is_empty()
 }
 
 fn is_proxy_page(headers: &HeaderMap, body: &[u8]) -> bool {

@@ -1,12 +1,10 @@
 //! The advice for responses that were stored, although they seem to say that nothing ran.
 //!
-//! The cure is a `store` rule, but a rule sees only a status or a body, and not the sign that was
+//! The cure is a `store` rule, but a rule sees only a status, and not the sign that was
 //! noticed. If it also matches a response that followed an effect, that request's retry runs again.
 //! Traffic cannot show that no such response exists, so the entries ask.
 
 use std::time::{Duration, SystemTime};
-
-use serde_json::json;
 
 use super::ledger::Evidence;
 use super::{Entry, Subject, Symptom};
@@ -23,94 +21,38 @@ const BY_HEADER: &str = "Idempotency-Outcome: retryable";
 pub(crate) const CHOOSE_ROWS: &str = "# Look up each row in your API's records. Write the verdict \
     \"forgotten\" only if it never ran.";
 
-/// What a rule releases.
-#[derive(Clone, Copy)]
-enum Release {
-    Status(u16),
-    /// No rule can release a successful status.
-    EmptyBody,
-}
-
 pub(super) fn entry(subject: Subject<'_>, symptom: &Symptom, seen: Evidence<'_>) -> Option<Entry> {
-    let (status, symptom_text, cost) = match *symptom {
+    let (status, symptom_text) = match *symptom {
         Symptom::StoredRefusal { status } => {
-            let text = format!("The API answered {status} with Retry-After, which was stored.");
-            (status, text, STUCK)
+            (status, format!("The API answered {status} with Retry-After, which was stored."))
         }
         Symptom::Unrouted => {
             let text = "A 404 was stored that looks like that of a proxy without a route, as \
                 during a deploy.";
-            (404, text.to_owned(), STUCK)
-        }
-        Symptom::Rerouted { status, .. } => {
-            let text = format!("The API answered {status} with Fly-Replay, which was stored.");
-            let cost = "The edge sends the request on, and gets that response as a replay. The \
-                client takes it for the result, although nothing ran.";
-            (status, text, cost)
+            (404, text.to_owned())
         }
         _ => return None,
     };
-
-    let release = release_for(symptom);
-    if release.is_some_and(|release| release.is_declared(subject))
-        || is_routine(symptom, subject, seen)
-    {
+    if has_rule(subject, status) || is_routine(symptom, subject, seen) {
         return None;
     }
 
-    let (remedy, condition) = texts(release);
     Some(Entry {
         symptom: symptom_text,
-        cost: cost.into(),
-        remedy,
+        cost: STUCK.into(),
+        remedy: format!(
+            "Does this route send {status} only when nothing ran? If so, set store = \
+             {{ \"{status}\" = \"release\" }} in its [[operation]], beside the \"store\" rules \
+             that it has or inherits."
+        ),
         lines: None,
-        condition,
+        condition: format!(
+            "If it can send {status} after an effect, that rule runs the request again. Then let \
+             the sender of the refusal add {BY_HEADER}. The rule \"{status}\" = \"store\" ends \
+             this advice."
+        ),
         commands: Some(commands(subject, status, seen)),
     })
-}
-
-fn texts(release: Option<Release>) -> (String, String) {
-    const PLACE: &str = "in its [[operation]], beside the \"store\" rules that it has or inherits";
-
-    match release {
-        Some(Release::Status(status)) => (
-            format!(
-                "Does this route send {status} only when nothing ran? If so, set store = \
-                 {{ \"{status}\" = \"release\" }} {PLACE}."
-            ),
-            format!(
-                "If it can send {status} after an effect, that rule runs the request again. Then \
-                 let the sender of the refusal add {BY_HEADER}. The rule \"{status}\" = \"store\" \
-                 ends this advice."
-            ),
-        ),
-        Some(Release::EmptyBody) => (
-            format!(
-                "Does every response that follows an effect have a body, including errors and \
-                 redirects? If so, set store = {{ release = {{ \"\" = \"\" }} }} {PLACE}."
-            ),
-            format!(
-                "If not, that rule runs a request again, so let the API add {BY_HEADER} to this \
-                 response. The rule also leaves the outcome unknown if a body exceeds \
-                 \"max_snapshot\"."
-            ),
-        ),
-        None => (
-            format!("Does this response follow no effect? If so, let the API add {BY_HEADER}."),
-            "No \"store\" rule can release it.".to_owned(),
-        ),
-    }
-}
-
-fn release_for(symptom: &Symptom) -> Option<Release> {
-    match *symptom {
-        Symptom::StoredRefusal { status } | Symptom::Rerouted { status: status @ 400..500, .. } => {
-            Some(Release::Status(status))
-        }
-        Symptom::Unrouted => Some(Release::Status(404)),
-        Symptom::Rerouted { status: ..400, is_empty: true } => Some(Release::EmptyBody),
-        _ => None,
-    }
 }
 
 /// Some rate limiters put `Retry-After` on every response.
@@ -119,23 +61,10 @@ fn is_routine(symptom: &Symptom, subject: Subject<'_>, seen: Evidence<'_>) -> bo
         && seen.has(subject.site, Symptom::RoutineRetryAfter)
 }
 
-impl Release {
-    /// Whether the policy has a rule for it, of whatever effect.
-    fn is_declared(self, subject: Subject<'_>) -> bool {
-        let settings = subject.settings;
-        match self {
-            Self::Status(status) => {
-                let mut rules = settings.store.entries();
-                rules.any(|(statuses, _)| statuses == status.to_string() || statuses == "4xx")
-            }
-            Self::EmptyBody => {
-                let effects = settings.body_rules.iter().flat_map(|rules| rules.published());
-                effects.into_iter().any(|(_, rules)| {
-                    rules.as_array().is_some_and(|rules| rules.contains(&json!({ "": [""] })))
-                })
-            }
-        }
-    }
+/// Whether the policy has a rule for this 4xx status, of whatever effect.
+fn has_rule(subject: Subject<'_>, status: u16) -> bool {
+    let mut rules = subject.settings.store.entries();
+    rules.any(|(statuses, _)| statuses == status.to_string() || statuses == "4xx")
 }
 
 /// The commands that list the keys, and free those that the user has marked. They mark none

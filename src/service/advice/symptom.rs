@@ -48,8 +48,6 @@ pub(crate) enum Symptom {
     LostCookie { status: u16 },
     /// A proxy's 404 was stored.
     Unrouted,
-    /// A response was stored that asks the edge to send its request elsewhere.
-    Rerouted { status: u16, is_empty: bool },
     /// A key came again with another credential.
     OtherCredential,
     /// A worker's key belongs to another operation.
@@ -79,7 +77,6 @@ impl Symptom {
             Self::KeylessPayment => "keyless-payment",
             Self::LostCookie { .. } => "lost-cookie",
             Self::Unrouted => "stored-no-route",
-            Self::Rerouted { .. } => "stored-reroute",
             Self::OtherCredential => "other-credential",
             Self::KeyCollision => "key-collision",
         }
@@ -88,7 +85,7 @@ impl Symptom {
     /// The part of the manual that has a whole example of its cure.
     pub(crate) fn manual(&self) -> &'static str {
         match self {
-            Self::StoredRefusal { .. } | Self::Unrouted | Self::Rerouted { .. } => {
+            Self::StoredRefusal { .. } | Self::Unrouted => {
                 "docs/guides/advice.md#refusals-that-were-stored"
             }
             Self::UnlistedCredential { .. } | Self::OtherCredential => {

@@ -43,11 +43,6 @@ fn each_question_spells_out_a_valid_setting_that_ends_its_advice() {
     for (symptom, measure, expected) in [
         (LOCKED, 0, r#"store = { "409" = "release" }"#),
         (Symptom::Unrouted, 0, r#"store = { "404" = "release" }"#),
-        (
-            Symptom::Rerouted { status: 200, is_empty: true },
-            0,
-            r#"store = { release = { "" = "" } }"#,
-        ),
         (Symptom::BufferedStream, 0, "stream = true"),
         (Symptom::LongStream, 100_000, r#"max_execution = "150s""#),
         (Symptom::SlowResponse, 40_100, r#"answer_within = "60s""#),

@@ -100,7 +100,7 @@ fn spelling_has_the_protection_of_its_route_and_none_of_its_leniency() {
             "match = 'POST /observed'; mode = 'shadow'",
             "match = 'POST /guests'; tenant = 'a'",
             "match = 'POST /hooks/{shop}'; profile = 'webhook'; tenant = 'a'; \
-             natural_key = ['query:event', 'path:shop']",
+             store.500 = 'unknown'; natural_key = ['query:event', 'path:shop']",
         ]);
         let cluster = start(1, &policy, &upstream).await;
         let keyless =

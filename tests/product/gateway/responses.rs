@@ -312,7 +312,7 @@ fn status_500_after_the_work_never_frees_the_key() {
 fn response_declared_not_executed_passes_and_runs_again() {
     run(async {
         let (cluster, upstream) = start_under("").await;
-        for status in [401, 407, 421, 425, 429, 503, 307, 308] {
+        for status in [401, 407, 421, 425, 429, 503, 308] {
             let path = format!("/limited/{status}");
             let key = fresh_key();
             let limited = key.clone();

@@ -42,7 +42,7 @@ fn the_claims_api_and_the_terms_agree_with_the_gateway_on_key_fields() {
         let upstream = Upstream::start().await;
         let routes = "[[operation]]\nmatch = 'POST /a'\nkey_from = ['query:id']\nstream = true\n\
                       [[operation]]\nmatch = 'POST /b'\nnatural_key = ['query:id']\n\
-                      profile = 'webhook'\n";
+                      profile = 'webhook'\nstore.500 = 'unknown'\n";
         let cluster = Setup::single(policy(&["a"], routes), upstream.address).start().await;
         for (path, key) in [("/a", "7"), ("/b", r#"["7"]"#)] {
             let order = Order::new("7").path(&format!("{path}?id=7"));

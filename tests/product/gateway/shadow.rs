@@ -200,3 +200,26 @@ fn redirect_says_that_its_key_was_ignored() {
         assert!(!keyless.headers.contains_key("idempotency-status"), "{keyless:?}");
     });
 }
+
+#[test]
+fn late_503_and_followed_307_are_predicted() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = Setup::single(policy(&["a"], SHADOW), upstream.address).start().await;
+        let post = async |key, path| Order::new(key).path(path).try_post(cluster.gateway(0)).await;
+        for _ in 0..2 {
+            post("late", "/orders?status=503&hold=1000").await.unwrap();
+        }
+        counted(&cluster, &[("new", 1), ("outcome-indeterminate", 1)]).await;
+
+        upstream.on("/orders", |_, _| {
+            Response::builder().status(307).header("location", "?done").body(whole("")).unwrap()
+        });
+        for (path, verdict) in
+            [("/orders", ("new", 2)), ("/orders", ("replay", 1)), ("/orders?done", ("new", 3))]
+        {
+            post("k", path).await.unwrap();
+            counted(&cluster, &[verdict]).await;
+        }
+    });
+}

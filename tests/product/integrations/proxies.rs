@@ -135,18 +135,31 @@ async fn assert_released(cluster: &Cluster, path: &str, status: u16) {
     assert_eq!((retry.status.as_u16(), retry.code().as_str()), (status, ""), "{path}");
 }
 
+/// A cluster whose routes move money, and that knows of its proxy.
+async fn behind_declared(proxy: &Proxy) -> Cluster {
+    let mut setup = Setup::single(policy(&["a"], MONEY), proxy.address);
+    setup.gateway = "answers_from = 'proxy'\n".to_owned();
+    setup.start().await
+}
+
 /// `unsent` are the paths whose errors prove that nothing was sent, with their statuses.
 fn real_proxy_tells_unsent_from_lost(kind: Kind, unsent: &[(&str, u16)]) {
     run(async {
         let upstream = Upstream::start().await;
         let proxy = start_proxy(kind, upstream.address).await;
-        // Without `money`, a 503 releases the key unless it is recognised.
-        let rest = format!("{MONEY}[[operation]]\nmatch = 'POST /notes'\nmoney = false\n");
-        let cluster = Setup::single(policy(&["a"], &rest), proxy.address).start().await;
+        let cluster = behind_declared(&proxy).await;
         for (path, status) in unsent {
             assert_released(&cluster, path, *status).await;
         }
+
+        // Without `money`, a 503 releases the key unless it is recognised.
+        let rest = format!("{MONEY}[[operation]]\nmatch = 'POST /notes'\nmoney = false\n");
+        let cluster = Setup::single(policy(&["a"], &rest), proxy.address).start().await;
         assert_blocked(&cluster, &upstream, "/notes?drop=after", "{}").await;
+        for (path, _) in unsent {
+            let response = post(&cluster, &Order::new(&fresh_key()).path(path)).await;
+            assert_eq!(response.code(), "outcome-unknown", "a handler may have passed it on");
+        }
         for status in [502, 503, 504] {
             assert_blocked(&cluster, &upstream, &format!("/orders?status={status}"), "{}").await;
         }
@@ -164,7 +177,7 @@ fn nginx_releases_a_payment_only_if_it_never_connected() {
 
 #[test]
 #[ignore = "needs nginx"]
-fn nginx_with_the_block_of_0_11_0_releases_a_payment_only_with_its_own_page() {
+fn nginx_with_the_block_of_0_11_0_releases_no_payment() {
     const BLOCK: &str = r#"map "$status $upstream_bytes_sent" $oncegate_proxy_status {
             "~^50[24] 0(, 0)*$" "nginx; error=connection_refused";
         }
@@ -173,8 +186,9 @@ fn nginx_with_the_block_of_0_11_0_releases_a_payment_only_with_its_own_page() {
         let upstream = Upstream::start().await;
         let closed = Node::reserve().api;
         let proxy = Kind::Nginx.start(|it| vec![nginx(BLOCK, it, upstream.address, closed)]).await;
-        let cluster = Setup::single(policy(&["a"], MONEY), proxy.address).start().await;
-        assert_released(&cluster, "/down", 502).await;
+        let cluster = behind_declared(&proxy).await;
+        let refused = post(&cluster, &Order::new(&fresh_key()).path("/down")).await;
+        assert_eq!(refused.code(), "outcome-unknown");
         for status in [502, 504] {
             assert_blocked(&cluster, &upstream, &format!("/orders?status={status}"), "{}").await;
         }
@@ -218,7 +232,7 @@ fn refused_stream_that_envoy_reports_does_not_release_a_payment() {
             vec![text.replace(r#""load_assignment""#, with_http2)]
         });
         let outer = outer.await;
-        let cluster = Setup::single(policy(&["a"], MONEY), outer.address).start().await;
+        let cluster = behind_declared(&outer).await;
         assert_blocked(&cluster, &upstream, "/orders?drop=after", "{}").await;
     });
 }
@@ -271,7 +285,8 @@ async fn middleware(cluster: &Cluster, key: &str, proof: Option<&str>) -> Value 
 fn middleware_runs_the_request_of_the_gateway_that_holds_its_key() {
     run(async {
         let upstream = Upstream::start().await;
-        let shared = "[[operation]]\nmatch = 'POST /hook'\nprofile = 'webhook'\ntenant = 'a'";
+        let shared = "[[operation]]\nmatch = 'POST /hook'\nprofile = 'webhook'\n\
+            store.500 = 'unknown'\ntenant = 'a'";
         let cluster = Setup::single(policy(&["a"], shared), upstream.address).start().await;
         let mut proofs = Vec::new();
         for key in ["one", "two"] {
@@ -314,7 +329,8 @@ fn claims_and_imports_accept_what_the_gateway_stores_if_declared_final() {
     run(async {
         let upstream = Upstream::start().await;
         let operations = "[[operation]]\nmatch = 'POST /pay'\nmoney = true\n\
-                          [[operation]]\nmatch = 'POST /hook'\nprofile = 'webhook'\n";
+                          [[operation]]\nmatch = 'POST /hook'\nprofile = 'webhook'\n\
+                          store.500 = 'unknown'\n";
         let text = policy(&["a"], operations) + &admin("ops", "operator");
         let cluster = Setup::single(text, upstream.address).start().await;
         let (worker, mut stored) = (api_key("a"), 0);

@@ -61,7 +61,7 @@ fn a_delivery_runs_until_it_succeeds_and_is_then_replayed() {
             ("/webhooks/shopify", &shopify("orders/create")),
             ("/webhooks/shopify", &shopify("orders/paid")),
         ] {
-            for (body, status) in [(forged, 400), (forged, 302), (event, 500), (event, 200)] {
+            for (body, status) in [(forged, 400), (forged, 302), (event, 503), (event, 200)] {
                 let seen = deliver(gateway, path, headers, body, status).await;
                 assert_eq!(seen, (status, false), "{path}");
             }
@@ -131,6 +131,22 @@ fn slack_verification_passes_and_events_run_once_for_each_app() {
 }
 
 #[test]
+fn handler_that_throws_gets_its_redelivery_only_where_the_recipe_releases_it() {
+    run(async {
+        let (cluster, _upstream) = start("").await;
+        let gateway = cluster.gateway(0);
+        for (path, header, expected) in [
+            ("/webhooks/github", "x-github-delivery", [(504, false), (503, false)]),
+            ("/webhooks/sns", "x-amz-sns-message-id", [(500, false), RUNS]),
+        ] {
+            let first = deliver(gateway, path, &[(header, "1")], "{}", 500).await;
+            let second = deliver(gateway, path, &[(header, "1")], "{}", 200).await;
+            assert_eq!([first, second], expected, "{path}");
+        }
+    });
+}
+
+#[test]
 fn crashed_handler_gets_its_redelivery_only_with_takeover() {
     run(async {
         let (cluster, upstream) = start("answers_from = 'proxy'").await;
@@ -154,7 +170,7 @@ fn crashed_handler_gets_its_redelivery_only_with_takeover() {
 #[test]
 fn key_that_may_name_a_resource_gets_a_warning() {
     let policy = "[[operation]]\nmatch = 'POST /mollie'\nprofile = 'webhook'\ntenant = 'hooks'\n\
-        natural_key = ['form:id']";
+        store.500 = 'unknown'\nnatural_key = ['form:id']";
     let (_, warnings) = Policy::parse(Path::new("policy.toml"), policy).unwrap();
     assert_eq!(Vec::from_iter(warnings.iter().map(|it| it.rule)), ["resource-id"]);
 }

@@ -175,7 +175,8 @@ fn api_that_is_still_starting_is_awaited() {
 
 #[test]
 fn plain_handler_passes_wherever_its_key_is() {
-    let hook = "profile = 'webhook'\ntenant = 'hooks'\nnatural_key = ['/id']";
+    let hook =
+        "profile = 'webhook'\nstore.500 = 'unknown'\ntenant = 'hooks'\nnatural_key = ['/id']";
     let service = "service = 'b'\nlease = '1m'\n[[service]]\nname = 'b'\nhosts = ['b.test']\n\
         [encryption]\nrequired_key = '2f8faa878e9b5f3d'\ndigest_key = '2f8faa878e9b5f3d'";
     let cases: [(&str, &[&str], &str); 6] = [

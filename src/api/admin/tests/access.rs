@@ -50,7 +50,7 @@ async fn no_route_gives_a_limited_admin_access_to_another_tenant() {
     let provider = MockProvider::start().await;
     let others = "[auth.passthrough]\ntenant = 'B'\ncredentials = 'rotating'\n\
                   [[operation]]\nmatch = 'POST /hook'\nname = 'B'\nprofile = 'webhook'\n\
-                  tenant = 'B'\nnatural_key = ['/id']\n";
+                  store.500 = 'unknown'\ntenant = 'B'\nnatural_key = ['/id']\n";
     let served = serve_under(&(team_policy(&provider, LIMITED) + others), MemoryBackend::default());
     for tenant in ["A", "B"] {
         served.lose(tenant, "k").await;

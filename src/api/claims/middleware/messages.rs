@@ -6,9 +6,9 @@ use bytes::Bytes;
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, request, response};
 use http_body_util::BodyExt;
-use protocol::RecordName;
 use protocol::command::Grant;
 use protocol::internal::journal::Expectation;
+use protocol::{RecordName, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -125,6 +125,10 @@ pub(super) struct Handle {
     /// Absent from the handles of releases before 0.4.0.
     #[serde(default)]
     pub(super) shape: RequestShape,
+    /// The request's target. Absent from the handles of releases before 0.13.0, like the next.
+    pub(super) target: Option<String>,
+    /// When the grant was sent to the middleware, in cluster time.
+    pub(super) granted_at: Option<Timestamp>,
     /// The JSON-RPC call that a replay or an error is addressed to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rpc_call: Option<Call>,

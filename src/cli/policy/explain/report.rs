@@ -15,6 +15,7 @@ use crate::config::{
 };
 use crate::gateway::dry_run::{DryRun, Identification, Reason, Verdict};
 use crate::problem::{Code, Problem};
+use crate::protocols::effect::{EffectRules, exact_rule};
 use crate::service::naming::ForwardedKey;
 
 pub(in crate::cli) const BELOW: &str = "The rest describes a protected request.";
@@ -96,6 +97,7 @@ impl Report {
         }
         let mut exceptions =
             "Idempotency-Outcome or a proxy's error page can override the status.".to_owned();
+        exceptions += &describe_exceptions(&rules);
         exceptions.extend(settings.protocol.describe_evidence(headers).flat_map(|it| [" ", it]));
         if settings.resume.is_some() {
             exceptions += " The journal overrides it too: if the handler has begun and not \
@@ -106,6 +108,19 @@ impl Report {
         }
         self.explanation.extend([("Exceptions", exceptions), ("Crash", crash(settings))]);
     }
+}
+
+/// The statuses whose effect depends on more than their number, each sentence after a space.
+fn describe_exceptions(rules: &EffectRules) -> String {
+    let sentences = [
+        (307, true, " A 307 that leads back to this operation is released."),
+        (429, rules.money, " A 429 with Retry-After or a used-up rate limit is released."),
+        (503, !rules.money, " A 503 that takes a second or more is unknown."),
+    ];
+    let applying = sentences
+        .into_iter()
+        .filter(|(status, applies, _)| *applies && exact_rule(&rules.statuses, *status).is_none());
+    applying.map(|(.., sentence)| sentence).collect()
 }
 
 impl Display for Report {

@@ -320,7 +320,7 @@ async fn oversize_response_is_read_to_its_end_without_its_client() {
 }
 
 #[tokio::test]
-async fn an_api_that_contradicts_itself_or_calls_a_503_final_closes_the_key() {
+async fn an_api_that_contradicts_itself_or_calls_a_refusal_final_closes_the_key() {
     for (head, runs_again) in [
         ("503 No\r\nidempotency-outcome: unknown\r\nidempotency-outcome: Unknown", false),
         ("503 No\r\nidempotency-outcome: retryable\r\nidempotency-outcome: final", false),
@@ -331,8 +331,8 @@ async fn an_api_that_contradicts_itself_or_calls_a_503_final_closes_the_key() {
         ("503 No\r\nidempotency-outcome: final", false),
         ("409 No\r\nidempotency-outcome: retryable\r\nidempotency-outcome: retryable", true),
         ("409 No\r\nidempotency-outcome: retryable, Retryable,", true),
-        ("429 No\r\nidempotency-outcome: final", true),
-        ("401 No\r\nidempotency-outcome: final", true),
+        ("429 No\r\nidempotency-outcome: final", false),
+        ("401 No\r\nidempotency-outcome: final", false),
     ] {
         let refused = format!("HTTP/1.1 {head}\r\ncontent-length: 2\r\n\r\nno");
         let scripts = [refused.as_str(), CREATED].map(|it| vec![Step::Write(it.into())]);

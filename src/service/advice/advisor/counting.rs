@@ -1,29 +1,23 @@
 //! Adds what happens to a request to the counts of its route.
 
-use std::time::Duration;
-
 use axum::response::Response;
 use http::header::SET_COOKIE;
-use http::{HeaderMap, Method, StatusCode, response};
+use http::{HeaderMap, Method, response};
 use protocol::internal::Claim;
 
 use super::Advisor;
 use crate::config::Rotation;
 use crate::problem::Code;
 use crate::protocols::REPLAYED;
-use crate::protocols::effect::{ResponseParts, has_only_status};
 use crate::service::advice::counts::Counts;
 use crate::service::advice::routes::Counter;
 use crate::service::advice::site::SiteRef;
-use crate::service::advice::{Symptom, cookies, findings, ledger, repeats, responses};
+use crate::service::advice::{Symptom, cookies, ledger, repeats, responses};
 use crate::service::details::Details;
 use crate::service::naming::key::brings_key;
 
 /// The statuses with which an API rejects a request for its caller or its path.
 const TURNED_AWAY: [u16; 4] = [401, 403, 404, 405];
-
-/// A refusal comes at once, so a 503 that takes this long is more likely a timeout.
-const LATE: Duration = Duration::from_secs(1);
 
 impl Advisor {
     /// Whether requests with this method are counted. Reads are frequent, and need no key.
@@ -123,19 +117,6 @@ impl Advisor {
         self.count(|counts| counts.lost_on_reuse += 1);
     }
 
-    /// A response has freed its key, after the API `took` this long.
-    pub(crate) fn released(&self, head: &response::Parts, body: Option<&[u8]>, took: Duration) {
-        let status = head.status.as_u16();
-        let response = ResponseParts { status, headers: &head.headers, body, attempt_no: 1 };
-        let is_suspect = head.status == StatusCode::SERVICE_UNAVAILABLE
-            && took >= LATE
-            && !findings::declares_unavailable(&self.settings)
-            && has_only_status(&response);
-        if is_suspect {
-            self.count(|counts| counts.late_releases += 1);
-        }
-    }
-
     /// An attempt has run, and its response is stored. `body` is `None` if it was not read whole.
     /// `sent` has the request's headers, unless middleware has reported the response.
     pub(crate) fn completed(
@@ -150,14 +131,12 @@ impl Advisor {
             && head.headers.contains_key(SET_COOKIE)
             && self.sets_needed_cookie(&head.headers, sent);
 
-        let is_rerouted = status < 400 && refusal.is_some();
-
         self.count(|counts| {
             counts.executions += 1;
             counts.note_execution();
             let Some(counts) = counts.status_mut(status) else { return };
             counts.stored += 1;
-            counts.ordinary += u64::from(!is_rerouted);
+            counts.ordinary += 1;
             counts.bodiless += 1;
             counts.with_new_cookie += u64::from(has_new_cookie);
             for name in responses::omitted(&self.settings, &head.headers) {

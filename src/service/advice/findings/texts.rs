@@ -43,15 +43,6 @@ pub(super) const UNPROTECTABLE: Text = Text {
     manual: "docs/guides/advice.md#requests-without-a-key",
 };
 
-pub(super) const LATE_RELEASE: Text = Text {
-    code: "late-release",
-    cost: "If a timeout layer sent the 503 while the handler went on, the retry runs again.",
-    remedy: "Can the handler still have an effect after its 503? If so, set store = { \"503\" = \
-        \"unknown\" } in the route's [[operation]], beside the \"store\" rules that it has or \
-        inherits.",
-    manual: "docs/guides/advice.md#timeouts-that-look-like-refusals",
-};
-
 pub(super) const REPEATED: Text = Text {
     code: "repeated",
     cost: "Under this policy, each credential has its own keys, so a retry with a new token runs \

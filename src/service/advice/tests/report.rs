@@ -141,29 +141,6 @@ fn outage_of_an_older_process_is_not_hidden_by_an_earlier_success() {
 }
 
 #[test]
-fn late_release_stays_until_a_setting_answers_it() {
-    let text = "[[operation]]\nmatch = 'POST /pay'\n";
-    let mut table = Table::default();
-    count(&mut table, &policy(text), "/pay", |counts| counts.late_releases += 1);
-    let ledger = shared(&[&table]);
-
-    for (setting, findings, is_marked) in [
-        ("", 1, true),
-        ("max_execution = '2m'", 1, false),
-        ("money = true", 0, false),
-        ("store = { 503 = 'unknown' }", 0, false),
-    ] {
-        let changed = policy(&format!("{text}{setting}"));
-        let route = ledger.report(&changed, &[]).remove(0);
-        assert_eq!(
-            (route.findings.len(), route.needs_attention),
-            (findings, is_marked),
-            "{setting}"
-        );
-    }
-}
-
-#[test]
 fn only_a_change_of_its_own_settings_unmarks_a_route() {
     let text = "[[operation]]\nmatch = 'POST /v1/{id}'\n\
         [[operation]]\nmatch = 'POST /v1/{*rest}'\nwait = '1s'\n";

@@ -6,9 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use futures_util::future::join_all;
 use http::Response;
 use serde_json::{Value, json};
 
@@ -17,10 +15,8 @@ use super::*;
 use crate::configuration::namings::apply;
 use crate::replication::standalone_gateways::Gateway;
 use crate::support::console::Admin;
-use crate::support::http::claims;
-use crate::support::policy::policy;
 use crate::support::upstream::{Reply, Upstream, whole};
-use crate::support::{fresh_key, run, until};
+use crate::support::{run, until};
 
 const OPERATIONS: &str = "
 [[operation]]
@@ -91,7 +87,6 @@ fn failures_stand_out_even_if_the_retry_reaches_another_gateway() {
     run(async {
         let api = Upstream::start().await;
         api.on("/basket", |_, _| reply(200, &[("set-cookie", "basket=hunter2")], "{}"));
-        api.on("/regional", |_, _| reply(200, &[("fly-replay", "region=ams")], ""));
         api.on("/uploads", |_, _| reply(201, &[("upload-url", "hunter2")], "{}"));
         let cluster = cluster_for(&api, &first_policy(OPERATIONS)).await;
         let other = Gateway::start_with(&cluster, &api, "other", "").await;
@@ -104,7 +99,7 @@ fn failures_stand_out_even_if_the_retry_reaches_another_gateway() {
         twice(gateways, "/basket", &[("cookie", "_ga=hunter2")]).await;
         let with_api_key = [("x-api-key", "hunter2"), ("cookie", "a=1"), ("idempotency-key", "k")];
         assert_eq!(write(gateways[0], "/basket", &with_api_key).await.status, 401);
-        for target in ["/regional", "/uploads", "/broken?status=500", "/crashed?drop=after"] {
+        for target in ["/uploads", "/broken?status=500", "/crashed?drop=after"] {
             twice(gateways, target, &[LIVE]).await;
         }
         for (gateway, credential) in gateways.into_iter().zip([LIVE, REFRESHED]) {
@@ -122,7 +117,6 @@ fn failures_stand_out_even_if_the_retry_reaches_another_gateway() {
             "POST /basket: refused, incomplete-replay, unlisted-credential, lost-cookie",
             "POST /broken: replayed-error",
             "POST /crashed: refused, unknown-outcome",
-            "POST /regional: stored-reroute",
             "POST /signed: refused, other-credential",
             "POST /uploads: incomplete-replay",
             "POST /users/{id}/notes: unprotected",
@@ -278,35 +272,6 @@ fn diff_after_stray_requests_only_raises_a_timeout() {
 }
 
 #[test]
-fn late_503_stands_out_until_the_route_is_cured() {
-    run(async {
-        let api = Upstream::start().await;
-        api.on("/declared", |_, _| reply(503, &[("idempotency-outcome", "retryable")], ""));
-        api.on("/unsent", |_, _| {
-            reply(503, &[("proxy-status", "p; error=connection_refused")], "")
-        });
-        let operations = "[[operation]]\nmatch = 'POST /observed'\nmode = 'shadow'\n\
-            [[operation]]\nmatch = 'POST /timed-out'\n";
-        let cluster = cluster_for(&api, &first_policy(operations)).await;
-        let late = ["/timed-out", "/observed", "/declared", "/unsent"];
-        let targets = late.map(|path| format!("{path}?status=503&delay=1000"));
-        for response in join_all(targets.iter().map(|it| post(&cluster, it, it, &[LIVE]))).await {
-            assert_eq!(response.status, 503);
-        }
-        post(&cluster, "/busy?status=503", "busy", &[LIVE]).await;
-
-        let expected = ["POST /observed: late-release", "POST /timed-out: late-release"];
-        until("both stand out", async || attention(&report(&cluster).await) == expected).await;
-
-        let cure = "store = { '503' = 'unknown' }";
-        apply(&cluster, &with_admin(&first_policy(&[operations, cure].concat()))).await;
-        assert_eq!(attention(&report(&cluster).await), expected[..1]);
-        twice([cluster.gateway(0); 2], &format!("{}&again", targets[0]), &[LIVE]).await;
-        assert_eq!(api.executions(&format!("{}&again", targets[0])), 1);
-    });
-}
-
-#[test]
 fn request_lost_on_a_reused_connection_is_told_from_one_lost_on_a_new_one() {
     run(async {
         let api = Upstream::start().await;
@@ -323,31 +288,6 @@ fn request_lost_on_a_reused_connection_is_told_from_one_lost_on_a_new_one() {
         ];
         until("both stand out", async || attention(&report(&cluster).await) == expected).await;
         assert!(report(&cluster).await.to_string().contains("upstream_idle_timeout"));
-    });
-}
-
-#[test]
-fn late_503_of_middleware_stands_out_after_a_renewal() {
-    run(async {
-        let api = Upstream::start().await;
-        let cluster = cluster_for(&api, &policy(&["a"], "")).await;
-        let call = async |step: &str, body: Value| {
-            let response =
-                claims(cluster.api(0), "a", &format!("/v1/claims/http{step}"), &body).await;
-            response.unwrap().json()
-        };
-        let headers = [("idempotency-key", "k")];
-        let request = json!({
-            "method": "POST", "target": "/orders", "headers": headers, "body_base64": "",
-            "caller": "ann", "attempt": fresh_key(),
-        });
-
-        let handle = &call("", request).await["handle"];
-        call("/renew", json!({ "handle": handle })).await;
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        let response = json!({ "status": 503, "headers": [], "body_base64": "" });
-        call("/complete", json!({ "handle": handle, "response": response })).await;
-        assert_eq!(attention(&report(&cluster).await), ["POST /orders: late-release"]);
     });
 }
 

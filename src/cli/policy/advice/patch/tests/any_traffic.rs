@@ -132,7 +132,6 @@ fn symptoms() -> Vec<Symptom> {
         Symptom::KeylessPayment,
         Symptom::LostCookie { status: 200 },
         Symptom::Unrouted,
-        Symptom::Rerouted { status: 200, is_empty: true },
         Symptom::OtherCredential,
         Symptom::KeyCollision,
     ]
