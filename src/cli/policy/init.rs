@@ -17,7 +17,7 @@ const CALLERS: &str = r#"# Your API authenticates callers. oncegate only compare
 [auth.passthrough]
 # A name for all callers of this API. They share one set of keys, so keys must be random.
 tenant = "app"
-# Every header and cookie that identifies a caller. A key without one of them gets 401.
+# Every header and cookie that identifies a caller.
 from = FROM
 # A request with a used key and another credential gets 422. It does not run or get a replay.
 credentials = "rotating"
