@@ -81,7 +81,6 @@ def test_a_redirect_to_a_closed_port_keeps_the_key(proxies, gateway, api, versio
 
 
 def test_the_former_block_releases_nothing(proxies, gateway, api, version):
-    # After the second request of an internal redirect, that block forgets the first.
     server = f"""
         location /api {{ proxy_pass http://127.0.0.1:{api.port}; }}
         location /pages {{ proxy_pass http://127.0.0.1:{api.port}; proxy_intercept_errors on;
