@@ -33,6 +33,7 @@ pub(crate) use auth::sso::{SSO_PREFIX, SsoSettings};
 pub use auth::{AuthSettings, JwtSettings, SharedSecret, TrustedHeader};
 pub(crate) use operation::KEY_MAX;
 pub(crate) use operation::callers::{CallerKind, Callers};
+pub(crate) use operation::fingerprint::Ignored;
 pub(crate) use operation::lint::is_name;
 pub use operation::profile::{Profile, ReplayMode};
 pub(crate) use operation::redelivery::Redelivery;

@@ -7,6 +7,7 @@ pub(crate) mod event_stream;
 pub(crate) mod file_watch;
 pub(crate) mod form;
 pub(crate) mod header_case;
+pub(crate) mod header_roles;
 pub(crate) mod http1_sender;
 pub(crate) mod idle;
 pub(crate) mod json;

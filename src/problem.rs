@@ -48,6 +48,7 @@ const QUOTA_RETRY: Millis = Millis::from_secs(60);
 pub(crate) const AUTH_ENDPOINT: &str = "auth-endpoint";
 pub(crate) const NO_CREDENTIAL: &str = "no-credential";
 pub(crate) const OTHER_CREDENTIAL: &str = "other-credential";
+pub(crate) const OTHER_CONTEXT: &str = "other-context";
 pub(crate) const EXECUTIONS: &str = "executions";
 pub(crate) const BODY_MEMORY: &str = "body-memory";
 pub(crate) const MEMORY_LIMIT: &str = "memory-limit";
@@ -475,6 +476,7 @@ pub(crate) fn register_metrics() {
         (Code::ShardUnavailable, SLOW_DISK),
         (Code::RateLimited, AUTH_ENDPOINT),
         (Code::KeyReused, OTHER_CREDENTIAL),
+        (Code::KeyReused, OTHER_CONTEXT),
         (Code::Unauthenticated, NO_CREDENTIAL),
         (Code::OutcomeUnknown, JOURNAL_REQUIRED),
     ] {

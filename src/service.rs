@@ -7,6 +7,7 @@ pub mod backend;
 pub(crate) mod blocked_key;
 pub(crate) mod claim;
 pub(crate) mod claim_input;
+pub(crate) mod context;
 pub(crate) mod details;
 pub(crate) mod encryption;
 pub(crate) mod field_key;

@@ -4,6 +4,7 @@
 //! 2. An API key of the policy, or a JWT of the configured issuer.
 //! 3. Forward auth or passthrough, for other credentials.
 //! 4. The operation's `tenant`, if there is no credential.
+//! 5. `"rotating"` passthrough, for any other request without a credential.
 //!
 //! A credential that its method rejects never falls through to the next: a retry would get another
 //! record name and execute again. Only API keys can open the claims API.
@@ -34,9 +35,9 @@ pub(crate) use reachable::{
 
 use super::token::{TOKEN_BYTES_MAX, TokenError, is_subject};
 use crate::config::policy::reserved::{
-    ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, TRUSTED_CREDENTIAL,
+    ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, TRUSTED_CREDENTIAL,
 };
-use crate::config::{AuthOptions, Callers, Policy, TrustedHeader, is_name};
+use crate::config::{AuthOptions, Callers, Policy, Rotation, TrustedHeader, is_name};
 use crate::net::listener::Client;
 use crate::problem::{Code, NO_CREDENTIAL, Problem};
 
@@ -241,13 +242,28 @@ impl Tenants {
                 let credential = credentials.name(passthrough.rotation, &digest_key.await?).into();
                 return Ok(Identity { tenant: Arc::clone(&passthrough.tenant), credential });
             }
-            if self.has_credential_header(headers) {
+            if self.has_credential_header(headers) && !self.leaves_any_header_to_api() {
                 return Err(self.unlisted_credential(headers));
             }
         }
-        let tenant = callers.tenant.clone().ok_or_else(|| self.unlisted_credential(headers))?;
+
+        let rotating = options.passthrough.as_ref().filter(|it| it.rotation == Rotation::Rotating);
+        let (tenant, credential) = match (&callers.tenant, rotating) {
+            (Some(tenant), _) => (tenant, ANONYMOUS_CREDENTIAL),
+            (None, Some(passthrough)) => (&passthrough.tenant, ABSENT_CREDENTIAL),
+            (None, None) => return Err(self.unlisted_credential(headers)),
+        };
         self.require_complete()?;
-        Ok(Identity { tenant, credential: ANONYMOUS_CREDENTIAL.into() })
+        Ok(Identity { tenant: Arc::clone(tenant), credential: credential.into() })
+    }
+
+    /// Whether a request with an unlisted `Authorization` or API key header counts as anonymous. If
+    /// oncegate verifies such headers, it may be the retry of a caller with other keys.
+    fn leaves_any_header_to_api(&self) -> bool {
+        let Registry { options, tokens, credentials, .. } = &*self.shared;
+        options.rotation() == Some(Rotation::Rotating)
+            && tokens.is_none()
+            && !credentials.values().any(|credential| credential.gateway)
     }
 
     /// Whether `caller` was named by a token or an auth endpoint, and a fresh token would be too.

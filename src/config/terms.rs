@@ -456,7 +456,7 @@ impl Mismatch {
         let places = |places: &[_]| places.iter().map(ToString::to_string).collect();
         Self {
             refusal: Refusal::of(Code::KeyReused, style.mismatch_status, operation),
-            ignore: places(fingerprint.ignored_places()),
+            ignore: operation.ignored_parts(),
             only: fingerprint.only_places().map(places),
             headers: fingerprint.headers().map(str::to_owned).collect(),
         }

@@ -42,6 +42,7 @@ use crate::service::advice::Advisor;
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
+use crate::service::context::Context;
 use crate::service::details::Origin;
 use crate::service::journal::{self, Proof, ResumingOperation};
 use crate::service::naming::{Caller, Framework, Located, Search, Subject, former_input};
@@ -207,10 +208,12 @@ impl Incoming {
         &self,
         policy: &Policy,
         Located { mut record, store, subject, .. }: Located,
+        context: Option<Context>,
     ) -> Result<(PreparedClaim, Store, Forwarding), Problem> {
         let (route, origin) = (self.route(policy), Origin::of(&self.head.headers));
         let claim = ClaimBuilder::new(policy, &route, &record)
             .attempt(&self.attempt)
+            .context(context)
             .proof(Proof::declared(self.journal_database.as_deref()))
             .origin(Some(&origin))
             .build(&store, subject.into_content())?;

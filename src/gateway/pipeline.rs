@@ -302,7 +302,7 @@ impl Gateway {
                 return Ok(Ending::Done(next));
             }
         };
-        let prepared = self.prepare(located, &origin).await?;
+        let prepared = self.prepare(located, &head, matched, &origin).await?;
         let mut job = self.job((&head, body.clone()), route, &identity, prepared, memory).await;
         origin.request_id.add_to(&mut job.outgoing.headers);
         if operation.resume_for().is_some() {

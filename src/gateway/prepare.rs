@@ -27,6 +27,7 @@ use crate::protocols::{Extent, RequestShape, leading_operations};
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
+use crate::service::context::Collector;
 use crate::service::details::Origin;
 use crate::service::journal::Proof;
 use crate::service::naming::{
@@ -99,13 +100,19 @@ impl Gateway {
     pub(super) async fn prepare(
         &self,
         Located { mut record, store, subject, .. }: Located,
+        head: &Parts,
+        route: &RouteMatch<'_>,
         origin: &Origin,
     ) -> Result<Prepared, Problem> {
+        let collector =
+            Collector { policy: &self.shared.policy, route, record: &record, store: &store };
+        let context = collector.of_request(&head.headers).await?;
         let (policy, origin) = (Arc::clone(&self.shared.policy), origin.clone());
         offload::run(subject.bytes(), move || {
             let route = subject.settings(&policy)?;
             let builder = ClaimBuilder::new(&policy, &route, &record).origin(Some(&origin));
-            let claim = builder.proof(Proof::Gateway).build(&store, subject.into_content())?;
+            let builder = builder.context(context).proof(Proof::Gateway);
+            let claim = builder.build(&store, subject.into_content())?;
             Ok((claim, store, record.upstream_key.take().expect("a request has an upstream key")))
         })
         .await

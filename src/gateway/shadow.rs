@@ -44,6 +44,7 @@ use crate::service::advice::{Advisor, declared_length};
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
+use crate::service::context::Collector;
 use crate::service::naming::{Located, NamedRecord, Subject};
 use crate::service::redirect::follower;
 use crate::service::submit;
@@ -350,11 +351,15 @@ impl<'a> Observer<'a> {
         keyless: Option<Scope>,
     ) -> Result<PreparedClaim, Problem> {
         let (policy, store) = (Arc::clone(&self.gateway.shared.policy), store.clone());
+        let collector =
+            Collector { policy: &policy, route: &self.route, record: &record, store: &store };
+        let context = collector.of_request(&self.head.headers).await?;
         offload::run(subject.bytes(), move || {
             let route = subject.settings(&policy)?;
             // Keyless records are never completed; they expire with their lease.
             let lease = if keyless.is_some() { TWIN_WINDOW } else { route.settings.max_execution };
             ClaimBuilder::new(&policy, &route, &record)
+                .context(context)
                 .lease(lease)
                 .terms(terms(route.settings))
                 .build_shadow(&store, subject.into_content(), keyless.as_ref())

@@ -11,6 +11,7 @@ mod bodies;
 mod callers;
 mod client;
 mod compression;
+mod context;
 mod cors;
 mod expect;
 mod fairness;

@@ -96,7 +96,7 @@ type Row = (&'static str, u16, bool, Executed, &'static str);
 const ANOTHER_REQUEST: &str = "This key was already used with a different request or \
     credential. The \"differs\" field, if present, lists the body fields that changed. Use a new \
     key only for new work. If the error reports executed as \"unknown\", the request may have run \
-    under an earlier credential: check its outcome in the API instead of sending it again.";
+    under another credential or account: check its outcome in the API instead of sending it again.";
 
 /// The explanation of [`Code::KeyMalformed`].
 const NO_KEY: &str = "The key is empty, badly quoted or repeated, or has invalid bytes. Send it in \

@@ -12,6 +12,7 @@ use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, Scope, Token};
 
 use super::backend::Store;
 use super::claim_input::{ClaimContent, ClaimInput};
+use super::context::Context;
 use super::details::{Details, NewDetails, Origin, UpstreamKey, own_gateway};
 use super::journal::Proof;
 use super::naming::{ForwardedKey, NamedRecord};
@@ -36,6 +37,7 @@ pub(crate) struct ClaimBuilder<'a> {
     lease: Millis,
     terms: RecordPolicy,
     origin: Option<&'a Origin>,
+    context: Option<Context>,
     may_resume: bool,
     proof: Proof<'a>,
 }
@@ -56,6 +58,7 @@ impl<'a> ClaimBuilder<'a> {
             lease,
             terms,
             origin: None,
+            context: None,
             may_resume: true,
             proof: Proof::None,
         }
@@ -90,6 +93,11 @@ impl<'a> ClaimBuilder<'a> {
     /// Sets the identifiers of the call. A request ID in the claim's content takes precedence.
     pub(crate) fn origin(self, origin: Option<&'a Origin>) -> Self {
         Self { origin, ..self }
+    }
+
+    /// Sets the context of a client's request. The claim of a worker has none.
+    pub(crate) fn context(self, context: Option<Context>) -> Self {
+        Self { context, ..self }
     }
 
     /// Fingerprints `content` and builds a claim.
@@ -230,6 +238,7 @@ impl<'a> ClaimBuilder<'a> {
         let is_name_shared = record.pieces.is_some() && !record.is_bound;
         let input = input
             .bound_to(record.binding())
+            .in_context(self.context)
             .meeting_foreign(record.is_foreign)
             .sharing_with_bound(shares_with_unverified(policy, route, tenant, credential))
             .with_protocol(self.route.settings.protocol)

@@ -27,6 +27,7 @@ use crate::problem::{Code, OTHER_CREDENTIAL, Problem};
 use crate::protocols::effect::router;
 use crate::protocols::{FieldSource, ParsedBody, Protocol, RequestShape};
 use crate::service::advice::Site;
+use crate::service::context::Context;
 use crate::service::details::Comparison;
 use crate::service::naming::{Framework, Spelling};
 use crate::service::sub_account;
@@ -40,6 +41,8 @@ pub(crate) struct ClaimInput {
     key: Option<OutlineKey>,
     /// The caller that fingerprints are bound to.
     caller: Option<Binding>,
+    /// `None` if it is not compared.
+    context: Option<Context>,
     /// Whether the key's record may be bound to a credential although this claim is not.
     may_meet_bound: bool,
     /// Whether the key's record is another caller's, and may hide this caller's own.
@@ -104,6 +107,7 @@ impl ClaimInput {
             content,
             key,
             caller: None,
+            context: None,
             may_meet_bound: false,
             meets_foreign: false,
             requires_match: false,
@@ -119,6 +123,11 @@ impl ClaimInput {
     /// Makes the same request from any other caller count as a different request.
     pub(crate) fn bound_to(self, caller: Option<Binding>) -> Self {
         Self { caller, ..self }
+    }
+
+    /// Makes the same request count as a different one if its context does not match.
+    pub(crate) fn in_context(self, context: Option<Context>) -> Self {
+        Self { context, ..self }
     }
 
     /// Notes whether callers whose fingerprints are bound share this claim's key space.
@@ -185,6 +194,12 @@ impl ClaimInput {
         if self.is_other_caller(stored) {
             return other_credential(self);
         }
+        // A header that the policy adds to the fingerprint is known to make another request.
+        if let Some(context) = self.context.as_ref().filter(|_| !self.differs_in_headers(stored))
+            && let Some(problem) = context.refusal(stored.context(), || self.route())
+        {
+            return problem;
+        }
         if Protocol::of_fingerprint(&stored.fingerprint).has_envelope()
             != self.protocol.has_envelope()
         {
@@ -233,7 +248,11 @@ impl ClaimInput {
 
     /// Computes the digest under an operation's settings.
     pub(crate) fn request_digest(&self, settings: &OperationSettings) -> RequestDigest {
-        self.digest(&settings.fingerprint, settings.protocol, Escapes::AsSent)
+        let mut digest = self.digest(&settings.fingerprint, settings.protocol, Escapes::AsSent);
+        if let Some(context) = &self.context {
+            digest.set_context(context.encode());
+        }
+        digest
     }
 
     /// What the details keep beside that `digest`, to compare later requests.

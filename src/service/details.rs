@@ -23,7 +23,9 @@ use protocol::{Fence, IdempotencyKey, RecordName};
 
 pub(crate) use self::comparison::{Comparison, PartHashes};
 use self::head::Head;
-pub(crate) use self::origin::{Origin, Place, TraceContext, name_gateway, own_gateway};
+pub(crate) use self::origin::{
+    Origin, Place, TraceContext, machine_name, name_gateway, own_gateway,
+};
 pub(crate) use self::terms::{Kind, term};
 use super::claim_input::ClaimContent;
 use crate::config::operation::references::{NAME_BYTES_MAX, Reference};

@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod authentication;
+mod context;
 pub(crate) mod encryption;
 pub(crate) mod erasure;
 pub(crate) mod lookup_secrets;

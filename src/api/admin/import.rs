@@ -36,6 +36,7 @@ use crate::service::audit::{AuditOutcome, ImportKey};
 use crate::service::backend::Store;
 use crate::service::claim::require_keys;
 use crate::service::claim_input::{ClaimContent, ClaimInput};
+use crate::service::context::Collector;
 use crate::service::naming::{Located, Subject};
 use crate::service::policy::retry::{BufferedRequest, Handled};
 use crate::service::submit;
@@ -192,7 +193,14 @@ async fn build_import(
         response.body = StoredBody::Omitted;
     }
     let outline_key = || OutlineKey::new(&store.outline_secret(), &record.name);
-    let input = ClaimInput::new(subject.into_content(), outline_key).bound_to(record.binding());
+    let content = subject.into_content();
+    let collector = Collector { policy, route: &matched, record: &record, store: &store };
+    let context = match &content {
+        ClaimContent::Request(request) => collector.of_import(&request.headers).await?,
+        ClaimContent::Payload(_) | ClaimContent::Opaque(_) => None,
+    };
+    let input =
+        ClaimInput::new(content, outline_key).bound_to(record.binding()).in_context(context);
     let terms = matched.settings.record_policy();
     let mut print = input.request_digest(matched.settings);
     if store.supports(cluster::features::RELEASE_0_11) {

@@ -12,6 +12,7 @@ use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, StatusCode};
 use protocol::command::Grant;
 use protocol::internal::journal::{Marker, Miss, Progress};
+use protocol::internal::record::Generation;
 use protocol::internal::steps::Report;
 use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
 use protocol::{Millis, RecordName, Timestamp};
@@ -30,9 +31,11 @@ use crate::problem::{Audience, Code, Problem};
 use crate::protocols::Recipient;
 use crate::protocols::effect::timing;
 use crate::service::advice::{Advisor, declared_length};
+use crate::service::backend::Store;
 use crate::service::blocked_key;
 use crate::service::claim::PreparedClaim;
 use crate::service::claim_input::ClaimInput;
+use crate::service::context::Collector;
 use crate::service::journal::{blocked, note_grant, wire};
 use crate::service::policy::retry::Handled;
 use crate::service::redirect::RedirectSource;
@@ -149,7 +152,11 @@ async fn decide(
         }
     };
     let (policy, request) = (Arc::clone(&api.policy), Arc::clone(incoming));
-    let prepared = offload::run(located.subject.bytes(), move || request.prepare(&policy, located));
+    let collector =
+        Collector { policy: &policy, route, record: &located.record, store: &located.store };
+    let context = collector.of_request(&incoming.head.headers).await?;
+    let bytes = located.subject.bytes();
+    let prepared = offload::run(bytes, move || request.prepare(&policy, located, context));
     let (PreparedClaim { claim, input }, store, forwarding) = prepared.await?;
     call.admit(api)?;
     let (shape, lease) = (input.shape().await, claim.lease);
@@ -159,6 +166,7 @@ async fn decide(
     let (now, sent) = (decided.basis.time, &incoming.head.headers);
     let relay = Relay::of(sent);
     let header = |journal: &_| wire::header(journal, embedded::stores_rejections(route, shape));
+    let held = held_in_front(&store, &pending, &decided.outcome, sent, call).await?;
     let (grant, attempt_no, rest, headers, journal) = match decided.outcome {
         Outcome::Granted { grant, ref journal, .. }
             if let Some(marker) =
@@ -218,11 +226,8 @@ async fn decide(
             let added = relay.marked(added.clone(), Some(&Marker::Complete));
             return respond(api, response, added).await;
         }
+        _ if let Some(held) = held => return Ok(pass(added, held.journal.as_deref().map(header))),
         Outcome::InProgress { lease_until } => {
-            let held = grant_proof::held_by_sender(&store, pending.name(), sent, call.deadline);
-            if let Some(held) = held.await? {
-                return Ok(pass(added, held.journal.as_deref().map(header)));
-            }
             return Err(api.lease_stats.in_progress(&operation.name, lease_until.since(now)));
         }
         Outcome::Indeterminate if operation.resume.is_none() => {
@@ -255,6 +260,23 @@ async fn decide(
         is_unverified: incoming.is_unverified(route),
     };
     Ok(json(StatusCode::CREATED, outcome::serialize(&HttpGrant::new(granted, &handle, &headers))))
+}
+
+/// The key's generation, if the gateway in front holds it for this request. That gateway has
+/// compared the client's context, which the proxies after it may have changed.
+async fn held_in_front(
+    store: &Store,
+    pending: &PendingClaim,
+    outcome: &Outcome,
+    sent: &HeaderMap,
+    call: &Call,
+) -> Result<Option<Generation>, Problem> {
+    match outcome {
+        Outcome::InProgress { .. } => {}
+        Outcome::Reused { stored } if stored.differs_only_in_context(&pending.claim().print) => {}
+        _ => return Ok(None),
+    }
+    grant_proof::held_by_sender(store, pending.name(), sent, call.deadline).await
 }
 
 /// Leaves a request to the operator who has ended it at the gateway. A header proves too little to

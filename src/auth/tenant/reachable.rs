@@ -2,8 +2,8 @@
 
 use crate::auth::token::is_subject;
 use crate::config::policy::reserved::{
-    ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, PASSTHROUGH_PREFIX, SESSION_PREFIX,
-    TRUSTED_CREDENTIAL,
+    ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, PASSTHROUGH_PREFIX,
+    SESSION_PREFIX, TRUSTED_CREDENTIAL,
 };
 use crate::config::{
     AuthOptions, CallerKind, ForwardTenant, Policy, Rotation, RouteMatch, is_name,
@@ -35,6 +35,7 @@ pub(crate) fn may_prove(
     let after = |prefix: &str| credential.strip_prefix(prefix).unwrap_or_default();
     match matched.caller_kind(credential) {
         CallerKind::Anonymous => true,
+        CallerKind::Rotating if credential == ABSENT_CREDENTIAL => true,
         CallerKind::Named => is_subject(after(CALLER_PREFIX)),
         CallerKind::Stable | CallerKind::Rotating => {
             let is_session = policy.auth_options.rotation() == Some(Rotation::Mixed)

@@ -50,7 +50,7 @@ fn tenants(file: &Path, auth: &str) -> Tenants {
         hex("worker-key"),
         hex("other-key")
     );
-    let (policy, _) = Policy::parse(file, &text).unwrap();
+    let (policy, _) = Policy::parse_accepted(file, &text).unwrap();
     Tenants::new(&policy)
 }
 

@@ -11,7 +11,7 @@ use super::*;
 
 /// The limits are about 10% above the counts of a debug build.
 const CLAIM_MAX: u64 = 72;
-const REPLAY_MAX: u64 = 146;
+const REPLAY_MAX: u64 = 154;
 const PASSTHROUGH_MAX: u64 = 49;
 const PROTECTED_MAX: u64 = 202;
 

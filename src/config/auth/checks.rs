@@ -12,7 +12,7 @@ use crate::config::{
 };
 
 pub(in crate::config) fn check(root: &Section<'_>, policy: &Policy) {
-    shared_keys(root, policy);
+    unnamed_users(root, policy);
     shared_named_callers(root, policy);
     changing_credentials(root, policy);
     guests_beside_passthrough(root, policy);
@@ -102,38 +102,19 @@ fn header(field: &Field) -> Option<&HeaderName> {
     if let Field::Header(name) = field { Some(name) } else { None }
 }
 
-/// Warns where one user could replay another's response, unless `isolate` says so explicitly.
-fn shared_keys(root: &Section<'_>, policy: &Policy) {
-    let warn = |setting, message| root.findings.warn(&root.place(setting), "shared-keys", message);
-    let auth = &policy.auth_options;
-    if policy.defaults().callers.anonymous_tenant().is_some() && !auth.delegates() {
-        let message = "with \"tenant\" in [defaults], users who are identified only by a cookie \
-                       share keys and responses; add [auth.passthrough]";
-        warn("defaults", message.to_owned());
+/// Refuses a proxy that does not name its users, unless `isolate` says that they share their keys.
+/// Under a stored policy, their credentials are compared instead.
+fn unnamed_users(root: &Section<'_>, policy: &Policy) {
+    if policy.auth.trusted_header.is_none() || policy.auth_options.trusted_caller.is_some() {
+        return;
     }
-    let mut undecided = authenticated(policy).filter(|it| !it.callers.shares_keys);
-    let mut warn_of = |users: &str, remedy: &str, applies: fn(&&OperationSettings) -> bool| {
-        let Some(operation) = undecided.find(applies) else { return };
-        let mut message = format!(
-            "{}: {users} of one tenant share keys and can replay each other's responses; set \
-             {remedy}, or isolate = \"tenant\" if that is intended",
-            label(operation)
-        );
-        let is_natural = |it: &&OperationSettings| !it.natural_key.is_empty();
-        if let Some(natural) = authenticated(policy).find(is_natural) {
-            message += &format!(
-                ". With separate keys, one \"natural_key\" of {} would execute once per user; keep \
-                 isolate = \"tenant\" there if several users can send it",
-                label(natural)
-            );
-        }
-        warn("auth", message);
-    };
-    if policy.auth.trusted_header.is_some() && auth.trusted_caller.is_none() {
-        warn_of("the trusted proxy's users", "\"caller_header\"", |_| true);
-    } else if policy.auth.jwt.is_some() {
-        warn_of("JWT users", "isolate = \"credential\"", |it| it.isolate == Isolate::Tenant);
-    }
+    let Some(operation) = authenticated(policy).find(|it| !it.callers.shares_keys) else { return };
+    let message = format!(
+        "{}: the trusted proxy names no user, so the users of one tenant share their keys; set \
+         \"caller_header\", or isolate = \"tenant\" if they may get each other's responses",
+        label(operation)
+    );
+    root.findings.error(&root.place("auth"), "unnamed-users", message);
 }
 
 /// Named callers have separate keys by default, so an explicit `isolate = "tenant"` weakens them.

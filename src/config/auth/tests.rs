@@ -36,6 +36,8 @@ fn jwt(more: &str) -> String {
     )
 }
 
+const SHARING: &str = "[defaults]\nisolate = 'tenant'\n";
+
 fn trusted(name: &str, secret_header: &str) -> String {
     format!(
         "[auth.trusted_header]\nname = \"{name}\"\nsecret_header = \"{secret_header}\"\n\
@@ -75,7 +77,7 @@ fn unusable_issuer_is_rejected_with_its_location() {
 
 #[test]
 fn a_trusted_gateway_is_read_with_headers_of_its_own() {
-    let read = policy(&trusted("X-Tenant", "X-Gateway-Secret")).unwrap();
+    let read = policy(&(trusted("X-Tenant", "X-Gateway-Secret") + SHARING)).unwrap();
     let read = read.auth.trusted_header.unwrap();
     let secret = read.secret.unwrap();
     assert_eq!((read.name.as_str(), secret.header.as_str()), ("x-tenant", "x-gateway-secret"));
@@ -96,7 +98,7 @@ fn a_trusted_gateway_is_read_with_headers_of_its_own() {
 
 #[test]
 fn a_trusted_gateway_may_prove_itself_by_its_certificate() {
-    let by = |more: &str| format!("[auth.trusted_header]\nname = \"X-Tenant\"\n{more}\n");
+    let by = |more: &str| format!("[auth.trusted_header]\nname = \"X-Tenant\"\n{more}\n{SHARING}");
     let names = "client_names = [\"Gateway.EU.example\", \"spiffe://a/Gateway\"]";
     let read = policy(&by(names)).unwrap().auth.trusted_header.unwrap();
     assert_eq!(read.client_names, ["gateway.eu.example", "spiffe://a/Gateway"]);
@@ -121,7 +123,7 @@ fn trusted_gateway_headers_cannot_be_reused() {
         assert_refused(&defaults, 5, "forbidden-header");
     }
     assert_refused(&with("forward = { tenant_header = \"X-Secret\" }"), 5, "forbidden-header");
-    assert!(policy(&with("forward = { tenant_header = \"X-Tenant\" }")).is_ok());
+    assert!(policy(&(with("forward = { tenant_header = \"X-Tenant\" }") + SHARING)).is_ok());
 }
 
 #[test]
@@ -160,13 +162,13 @@ fn risky_auth_settings_warn_until_they_are_explicit() {
     let isolated = format!("{jwt}[defaults]\nisolate = 'credential'\n");
     let tenant = "[[tenant]]\nname = 'app'\n";
     for (text, expected) in [
-        (jwt.clone(), "shared-keys"),
+        (jwt.clone(), ""),
         (format!("{jwt}[defaults]\nisolate = 'tenant'"), ""),
         (format!("{isolated}{tenant}"), "unlisted-tenants"),
         (format!("[auth]\nunlisted_tenants = 'accept'\n{isolated}{tenant}"), ""),
-        (proxy.clone(), "shared-keys"),
+        (format!("{proxy}{SHARING}"), ""),
         (format!("{proxy}caller_header = 'X-User'"), ""),
-        ("[defaults]\ntenant = 'app'".to_owned(), "shared-keys"),
+        ("[defaults]\ntenant = 'app'".to_owned(), ""),
         (PASSTHROUGH.to_owned(), ""),
         (format!("{PASSTHROUGH}{tenant}"), "unverified-without-quota"),
         (format!("{PASSTHROUGH}[defaults.forward]\ntenant_header = 'X-T'"), "unverified-forward"),
@@ -257,9 +259,6 @@ fn no_warning_advises_splitting_a_natural_key_without_saying_so() {
         warnings[0].message.clone()
     };
 
-    let jwt = jwt("jwks_file = 'jwks.json'");
-    assert!(warning(format!("{jwt}{NATURAL}")).contains("would execute once per user"));
-    assert!(!warning(jwt).contains("natural_key"));
     assert!(!warning(format!("{PASSTHROUGH}{NATURAL}")).contains("[auth.forward]"));
 }
 

@@ -376,6 +376,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         scope_by,
         callers,
         service,
+        ignored: _,
         money: _,
         expiry: _,
         second_approval: _,

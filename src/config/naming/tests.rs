@@ -133,7 +133,8 @@ fn new_route_keeps_only_the_unlisted_paths_that_it_takes() {
 fn change_of_authentication_or_services_keeps_every_operation() {
     let (listed, names) = (operation("POST /a", "name = 'a'"), ["a", "POST /b", "job"]);
     for added in [
-        "[auth.trusted_header]\nname = 'X-Tenant'\nclient_names = ['proxy']\n",
+        "[auth.trusted_header]\nname = 'X-Tenant'\nclient_names = ['proxy']\n\
+        [defaults]\nisolate = 'tenant'\n",
         "[auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'\n",
         "[[service]]\nname = 'files'\npath = '/files'\n",
     ] {

@@ -6,19 +6,9 @@ use serde_json::Value;
 
 use super::document::Parameter;
 use super::keys::is_key_name;
+use crate::net::header_roles::{Role, is_routine_cookie};
 
 const AUTHORIZATION: &str = "header:Authorization";
-
-/// Words in the name of a parameter that is probably a credential.
-const CREDENTIAL_WORDS: [&str; 5] = ["apikey", "auth", "secret", "session", "token"];
-
-/// How the name of a header that selects an account ends, apart from `-Id`.
-const ACCOUNT_WORDS: [&str; 5] = ["account", "org", "organization", "tenant", "workspace"];
-
-/// The cookies of Google, Meta, Microsoft, Hotjar, HubSpot, Segment and Matomo analytics. A final
-/// `*` matches the rest of a name. Any other cookie may be a session.
-const ANALYTICS_COOKIES: &str = "_ga _ga_* _gat _gat_* _gid _gcl_* __utm* _fbc _fbp _clck _clsk \
-    _uetsid _uetvid _hjSession* __hssc __hstc hubspotutk ajs_anonymous_id _pk_id.* _pk_ses.*";
 
 /// What the security schemes and parameters of a document say about its callers.
 #[derive(Debug, Default)]
@@ -57,19 +47,14 @@ impl Security {
     /// Frameworks list a credential that the handler reads by itself as an ordinary parameter.
     pub(super) fn add_parameter(&mut self, parameter: &Parameter<'_>) {
         let Parameter { place, name, .. } = parameter;
-        let letters = name.to_ascii_lowercase().replace(['-', '_'], "");
-        let has = |words: &[&str]| words.iter().any(|word| letters.contains(word));
-        if is_key_name(name) || has(&["csrf", "xsrf"]) {
+        if is_key_name(name) {
             return;
         }
-        match *place {
-            "header" if has(&CREDENTIAL_WORDS) => self.guess(format!("header:{name}")),
-            "header"
-                if ACCOUNT_WORDS.iter().any(|it| letters.trim_end_matches("id").ends_with(it)) =>
-            {
-                _ = self.accounts.insert(format!("header:{name}"))
-            }
-            "cookie" if !is_analytics(name) => self.guess(format!("cookie:{name}")),
+        match (*place, Role::of_header(&name.to_ascii_lowercase())) {
+            ("header", Some(Role::Credential)) => self.guess(format!("header:{name}")),
+            ("header", Some(Role::Account)) => _ = self.accounts.insert(format!("header:{name}")),
+            // Any other cookie may be a session.
+            ("cookie", _) if !is_routine_cookie(name) => self.guess(format!("cookie:{name}")),
             _ => {}
         }
     }
@@ -104,9 +89,4 @@ impl Security {
         let default = (!self.is_declared).then_some(AUTHORIZATION);
         self.sources.iter().map(String::as_str).chain(default).collect()
     }
-}
-
-fn is_analytics(cookie: &str) -> bool {
-    let mut names = ANALYTICS_COOKIES.split(' ');
-    names.any(|name| name.strip_suffix('*').map_or(name == cookie, |it| cookie.starts_with(it)))
 }

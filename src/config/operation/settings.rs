@@ -12,6 +12,7 @@ use super::body_rules::BodyRules;
 use super::callers::Callers;
 use super::echo::EchoHeaders;
 use super::expiry::Expiry;
+use super::fingerprint::{self, Ignored};
 use super::natural::{self, KeyFields};
 use super::profile::{self, GRAPHQL, JSON_RPC, NEXTJS, WEBHOOK};
 use super::redelivery::Redelivery;
@@ -46,6 +47,8 @@ pub(crate) struct OperationSettings {
     /// Whether the derived key is the same for every generation (`forward.key = "scoped"`).
     pub(crate) is_key_scoped: bool,
     pub(crate) scope_by: Vec<Source>,
+    /// The parts of a request's context in which a retry may differ.
+    pub(crate) ignored: Vec<Ignored>,
     /// Whether releasing or forgetting a record needs two operators.
     pub(crate) second_approval: bool,
     /// Whether `money` is set.
@@ -153,6 +156,7 @@ impl OperationSettings {
             keys: keys?,
             is_key_scoped: super::is_key_scoped(section),
             scope_by: scope_by?,
+            ignored: fingerprint::ignored(section),
             second_approval: approval?.value,
             stream: stream?.value,
             timing: timing?,
@@ -166,6 +170,12 @@ impl OperationSettings {
         natural::lint_form_redirect(section, &settings);
         super::lint::several_key_headers(section, &settings);
         Some(settings)
+    }
+
+    /// The value of `fingerprint.ignore`.
+    pub(crate) fn ignored_parts(&self) -> Vec<String> {
+        let places = self.fingerprint.ignored_places().iter().map(ToString::to_string);
+        places.chain(self.ignored.iter().map(ToString::to_string)).collect()
     }
 
     /// The value of `profile`.

@@ -15,6 +15,10 @@ pub(crate) const PASSTHROUGH_PREFIX: &str = "passthrough:";
 /// Replaces [`PASSTHROUGH_PREFIX`] for callers that have only cookies, in the `"mixed"` mode.
 pub(crate) const SESSION_PREFIX: &str = "passthrough:cookie:";
 
+/// The caller of a request in which `"rotating"` passthrough finds no credential. It shares its
+/// keys with those that have one, so a retry that has gained a cookie does not run again.
+pub(crate) const ABSENT_CREDENTIAL: &str = "passthrough:none";
+
 /// The key space of all rotating credentials under `isolate = "credential"` or `"mixed"`.
 pub(crate) const ROTATING_CREDENTIAL: &str = "passthrough:*";
 

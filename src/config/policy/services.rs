@@ -203,11 +203,15 @@ fn hosts(table: &Section<'_>) -> BTreeSet<String> {
 /// A request's host in lowercase, without its port; empty if it has none.
 pub(crate) fn request_host(headers: &HeaderMap) -> String {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let with_port = host.rsplit_once(':').filter(|_| !host.ends_with(']'));
-    canonical_host(with_port.map_or(host, |(host, _port)| host))
+    canonical_host(without_port(host))
 }
 
-fn canonical_host(host: &str) -> String {
+pub(crate) fn without_port(host: &str) -> &str {
+    let with_port = host.rsplit_once(':').filter(|_| !host.ends_with(']'));
+    with_port.map_or(host, |(host, _port)| host)
+}
+
+pub(crate) fn canonical_host(host: &str) -> String {
     host.trim_end_matches('.').to_ascii_lowercase()
 }
 

@@ -109,6 +109,7 @@ const NEWER_ADMISSION_RULES: &[&str] = &[
     "anonymous-then-cookie",
     "money-not-found",
     "unlisted-api-key",
+    "unnamed-users",
     "webhook-failure",
 ];
 

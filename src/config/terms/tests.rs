@@ -57,7 +57,7 @@ fingerprint = { only = ["/id"] }
 "#;
 
 fn policy(text: &str) -> Policy {
-    match Policy::parse(Path::new("policy.toml"), text) {
+    match Policy::parse_accepted(Path::new("policy.toml"), text) {
         Ok((policy, _)) => policy,
         Err(refused) => panic!("{refused:?}"),
     }

@@ -30,9 +30,13 @@ fn invalid_fingerprint_rules_are_rejected() {
         format!("ignore = [{}]", places.join(","))
     };
     policy(&operation(&format!("fingerprint = {{ {} }}", many(32)))).unwrap();
+    policy(&operation("fingerprint = { only = ['/id'], ignore = ['header:X-Org', 'host'] }"))
+        .unwrap();
     for (rules, rule) in [
         ("ignore = [\"sent_at\"]", "no-place"),
-        ("ignore = [\"header:x\"]", "no-place"),
+        ("ignore = [\"header:a b\"]", "no-place"),
+        ("ignore = [\"cookie:\"]", "no-place"),
+        ("only = [\"header:x\"]", "no-place"),
         ("only = [\"query:\"]", "no-place"),
         ("only = [\"/a~b\"]", "no-place"),
         ("ignore = [\"\"]", "no-place"),

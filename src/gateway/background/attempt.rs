@@ -133,7 +133,7 @@ impl Gateway {
             located.record.pieces = None;
         }
         let origin = Origin::of(&head.headers);
-        let prepared = self.prepare(located, &origin).await?;
+        let prepared = self.prepare(located, head, &route, &origin).await?;
         let mut job = self.job((head, body), context, &identity, prepared, memory).await;
         origin.request_id.add_to(&mut job.outgoing.headers);
         let is_same = identity.tenant == original.identity.tenant

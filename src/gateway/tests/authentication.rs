@@ -19,7 +19,19 @@ secret_sha256 = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b982
 [[tenant]]
 name = "other"
 credentials = []
+
+[defaults]
+isolate = "tenant"
 "#;
+
+/// [`TRUSTED`] without its `[defaults]`.
+pub(super) fn unnamed_proxy() -> &'static str {
+    TRUSTED.split("[defaults]").next().unwrap()
+}
+
+pub(super) fn naming_proxy() -> String {
+    unnamed_proxy().replace("secret_header", "caller_header = 'X-User'\nsecret_header")
+}
 
 /// A request head in which the trusted gateway asserts `tenant`.
 pub(super) fn trusted(line: &str, tenant: &str, key: &str) -> String {
@@ -91,8 +103,8 @@ async fn the_upstream_never_sees_the_headers_of_a_trusted_gateway() {
 #[tokio::test]
 async fn upstream_can_receive_the_tenant_in_the_same_header() {
     let stub = Stub::responding(CREATED).await;
-    let defaults = "[defaults]\nforward = { tenant_header = \"X-Tenant\" }\n";
-    let served = Served::new(&stub, &format!("{defaults}{TRUSTED}")).await;
+    let defaults = "forward = { tenant_header = \"X-Tenant\" }\n";
+    let served = Served::new(&stub, &format!("{TRUSTED}{defaults}")).await;
     assert_eq!(
         served.send_request(&trusted("POST /orders", "other", "k"), "{}").await.status(),
         201
@@ -149,7 +161,7 @@ async fn a_token_is_a_credential_of_its_subject() {
     };
     for (path, input, is_replay) in [
         ("/shared", "alice", false),
-        ("/shared", "bob", true),
+        ("/shared", "alice", true),
         ("/apart", "alice", false),
         ("/apart", "bob", false),
         ("/apart", "web", false),

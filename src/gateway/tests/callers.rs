@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use super::API_KEY;
-use super::authentication::TRUSTED;
+use super::authentication::naming_proxy;
 use super::client::{Got, Served};
 use super::stub::{Step, Stub};
 use crate::auth::tenant::issuer::{AUDIENCE, ISSUER, Key, claims, jwks, with};
@@ -68,7 +68,7 @@ pub(super) fn approve(user: &str) -> Vec<Step> {
     reply(200, &format!("x-org: unlisted\r\nx-user: {user}\r\n"), "")
 }
 
-fn jwt(issuer: &Stub) -> String {
+pub(super) fn jwt(issuer: &Stub) -> String {
     format!(
         "[auth.jwt]\nissuer = '{ISSUER}'\naudience = '{AUDIENCE}'\ntenant = 'fixed'\n\
          jwks_url = 'http://{}/keys'\n",
@@ -76,7 +76,7 @@ fn jwt(issuer: &Stub) -> String {
     )
 }
 
-fn key_set(kid: &str) -> Vec<Step> {
+pub(super) fn key_set(kid: &str) -> Vec<Step> {
     reply(200, "", &format!("\u{feff}{}", jwks(&[Key::ec().jwk(kid)])))
 }
 
@@ -124,12 +124,12 @@ async fn another_rotating_credential_neither_executes_nor_learns_the_request() {
 }
 
 #[tokio::test]
-async fn mixed_mode_ignores_cookies_next_to_a_header_credential() {
+async fn mixed_mode_names_no_caller_by_cookies_next_to_a_header_credential() {
     let (served, _api) = start(&passthrough("mixed")).await;
     let [alice, bob] = [ALICE, BOB].map(|it| format!("{it}\r\ncookie: sid=1"));
-    expect(&served, &[(ALICE, EXECUTED), (&alice, REPLAYED), (&bob, EXECUTED)]).await;
+    expect(&served, &[(ALICE, EXECUTED), (&alice, REUSED), (&bob, EXECUTED)]).await;
     let (old, new) = ("cookie: sid=1", "cookie: sid=2");
-    expect(&served, &[(old, EXECUTED), (new, REUSED), (old, REPLAYED), (BOB, REPLAYED)]).await;
+    expect(&served, &[(old, EXECUTED), (new, REUSED), (old, REPLAYED), (&bob, REPLAYED)]).await;
 }
 
 #[tokio::test]
@@ -221,7 +221,8 @@ async fn forward_auth_names_the_caller_and_stops_replays_after_revocation() {
     let auth = Stub::scripted(replies).await;
     let (served, _api) = start(&forward(&auth, "cache = '0s'\ntimeout = '30s'")).await;
     let session = "cookie: theme=dark; sid=1\r\nx-user: bob\r\nx-original-uri: /other";
-    expect(&served, &[(ALICE, EXECUTED), (session, REPLAYED), (BOB, EXECUTED)]).await;
+    let token = &format!("{ALICE}\r\nx-user: bob");
+    expect(&served, &[(token, EXECUTED), (session, REPLAYED), (BOB, EXECUTED)]).await;
     expect(&served, &[(NOBODY, UNAUTHENTICATED), (BOB, (403, false))]).await;
     let revoked = post(&served, ALICE, "{}").await;
     assert_eq!((revoked.status(), revoked.one("www-authenticate")), (401, Some("Token")));
@@ -288,7 +289,7 @@ async fn forward_auth_fails_closed() {
 
 #[tokio::test]
 async fn a_trusted_proxy_names_callers_of_an_unlisted_tenant() {
-    let policy = TRUSTED.replace("secret_header", "caller_header = 'X-User'\nsecret_header");
+    let policy = naming_proxy();
     let proxy = "x-tenant: unlisted\r\nx-gateway-secret: hello";
     let [alice, bob] = ["alice", "bob"].map(|user| format!("{proxy}\r\nx-user: {user}"));
     for (defaults, of_bob) in [("", EXECUTED), ("[defaults]\nisolate = 'tenant'", REPLAYED)] {

@@ -14,7 +14,7 @@ use super::stub::{Stub, TIMEOUT};
 use super::{API_KEY, policy};
 use crate::admission::BodyMemory;
 use crate::auth::tenant::Tenants;
-use crate::config::GatewaySettings;
+use crate::config::{GatewaySettings, Policy};
 use crate::gateway::Gateway;
 use crate::net::listener;
 use crate::net::shutdown::{self, Stopper};
@@ -48,34 +48,38 @@ impl Served {
         Self::requesting(MemoryBackend::running(), upstream, operations).await
     }
 
+    pub(super) async fn under(policy: Policy, stub: &Stub) -> Self {
+        Self::start(MemoryBackend::running(), stub.address, None, policy, memory()).await
+    }
+
     /// Starts a gateway on a shared backend.
     pub(super) async fn requesting(
         backend: MemoryBackend,
         upstream: SocketAddr,
         operations: &str,
     ) -> Self {
-        Self::start(backend, upstream, None, operations, memory()).await
+        Self::start(backend, upstream, None, policy(operations), memory()).await
     }
 
     /// Starts a gateway in front of a TLS upstream.
     pub(super) async fn before_tls(upstream: SocketAddr, tls: ClientTls) -> Self {
-        Self::start(MemoryBackend::running(), upstream, Some(tls), "", memory()).await
+        Self::start(MemoryBackend::running(), upstream, Some(tls), policy(""), memory()).await
     }
 
     /// Starts a gateway with the given body memory budget.
     pub(super) async fn within(memory: BodyMemory, stub: &Stub, operations: &str) -> Self {
-        Self::start(MemoryBackend::running(), stub.address, None, operations, memory).await
+        Self::start(MemoryBackend::running(), stub.address, None, policy(operations), memory).await
     }
 
     async fn start(
         backend: MemoryBackend,
         upstream: SocketAddr,
         tls: Option<ClientTls>,
-        operations: &str,
+        policy: Policy,
         memory: BodyMemory,
     ) -> Self {
         let scheme = if tls.is_some() { "https" } else { "http" };
-        let policy = Arc::new(policy(operations));
+        let policy = Arc::new(policy);
         let tenants = Tenants::new(&policy);
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -51,7 +51,8 @@ async fn pieces_alone_are_a_credential() {
         let (served, _api) = start(&passthrough(mode)).await;
         let [alice, bob] = ["alice", "bob"].map(numbered);
         expect(&served, &[(&alice, EXECUTED), (&bob, of_bob), (&alice, REPLAYED)]).await;
-        expect(&served, &[("cookie: sid.1=alice; sidC1=alice", UNAUTHENTICATED)]).await;
+        let without_first = if mode == "rotating" { REUSED } else { UNAUTHENTICATED };
+        expect(&served, &[("cookie: sid.1=alice; sidC1=alice", without_first)]).await;
     }
 }
 
@@ -85,19 +86,19 @@ async fn pieces_do_not_rename_the_record_of_a_request_that_is_accepted_without_t
 }
 
 #[tokio::test]
-async fn pieces_are_ignored_where_a_whole_cookie_is() {
+async fn pieces_name_no_caller_where_a_whole_cookie_does_not() {
     let api_key = format!("authorization: Bearer {}", super::API_KEY);
     let webhook = format!(
         "{GUESTS}profile = 'webhook'\nstore.500 = 'unknown'\nheaders = ['Idempotency-Key']"
     );
-    for (policy, header) in [
-        (passthrough("mixed"), ALICE),
-        (passthrough("rotating"), &api_key),
-        (passthrough("rotating") + &webhook, ALICE),
+    for (policy, header, of_others) in [
+        (passthrough("mixed"), ALICE, REUSED),
+        (passthrough("rotating"), &api_key, REUSED),
+        (passthrough("rotating") + &webhook, ALICE, REPLAYED),
     ] {
         let (served, _api) = start(&policy).await;
         let [first, second] = [counted("a"), numbered("b")].map(|it| format!("{header}\r\n{it}"));
-        expect(&served, &[(&first, EXECUTED), (&second, REPLAYED), (header, REPLAYED)]).await;
+        expect(&served, &[(&first, EXECUTED), (&second, of_others), (header, of_others)]).await;
     }
 }
 

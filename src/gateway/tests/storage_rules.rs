@@ -9,7 +9,7 @@ use protocol::internal::record::{Record, State};
 use protocol::policy::Effect::{self, Release, Store, Unknown};
 
 use super::API_KEY;
-use super::authentication::TRUSTED;
+use super::authentication::{naming_proxy, unnamed_proxy};
 use super::client::Served;
 use super::stub::Stub;
 use crate::admission::BodyMemory;
@@ -138,14 +138,14 @@ async fn entry_points_agree_on_a_403_for_every_kind_of_caller() {
         endpoint.address
     );
     let passthrough = |kind| format!("[auth.passthrough]\ntenant = 'acme'\ncredentials = '{kind}'");
-    let naming = TRUSTED.replace("secret_header", "caller_header = 'X-User'\nsecret_header");
+    let naming = naming_proxy();
     let (user, proxy) = ("authorization: Token a", "x-tenant: acme\r\nx-gateway-secret: hello");
     let caller = |auth: &str, headers: &str| Caller { auth: auth.into(), headers: headers.into() };
     for (caller, settings, expected) in [
         (api_key(""), "", Store),
         (api_key(&passthrough("stable")), "", Store),
         (caller(&jwt, &format!("authorization: Bearer {token}")), "", Store),
-        (caller(TRUSTED, proxy), "", Store),
+        (caller(unnamed_proxy(), proxy), "isolate = 'tenant'", Store),
         (caller(&naming, &format!("{proxy}\r\nx-user: alice")), "", Release),
         (caller(&forward, user), "", Release),
         (caller(&passthrough("stable"), user), "", Release),

@@ -12,16 +12,13 @@ use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderMap, HeaderName};
 
 use super::Subject;
-use super::cookies::is_routine;
-use super::headers::{NAME_BYTES_MAX, is_credential, is_forgery_token, mentions};
+use super::headers::{NAME_BYTES_MAX, is_credential, is_forgery_token};
 use super::lines::{list, quoted, table_of};
 use crate::auth::tenant::{cookies, may_hold_credential};
 use crate::config::{
     CredentialSource, ForwardTenant, Isolate, OperationSettings, Policy, Rotation,
 };
-
-/// Parts of the names of cookies that hold a session.
-const SESSION_WORDS: [&str; 7] = ["auth", "jwt", "logged", "login", "sess", "sid", "token"];
+use crate::net::header_roles::{is_routine_cookie, is_session_cookie};
 
 /// How many of a stranger's headers and cookies are named.
 const LIKELY_MAX: usize = 8;
@@ -41,11 +38,7 @@ pub(super) fn admit(subject: Subject<'_>, headers: &HeaderMap) -> Option<String>
     }
     let may_rotate =
         subject.policy.auth_options.delegates() && subject.settings.isolate == Isolate::Tenant;
-    let rotating = passthrough(subject, &[]).filter(|_| may_rotate)?;
-    Some(match subject.settings.callers.tenant {
-        Some(_) => rotating,
-        None => format!("{rotating}\n{}", guest_table(subject)),
-    })
+    passthrough(subject, &[]).filter(|_| may_rotate)
 }
 
 /// Whether the route can get a `tenant`, with the mode of authentication as it is.
@@ -115,7 +108,7 @@ pub(super) fn likely_credentials(subject: Subject<'_>, headers: &HeaderMap) -> V
         likely.push(ALL_COOKIES.to_owned());
     }
 
-    cookies.sort_by_key(|name| !mentions(name, &SESSION_WORDS));
+    cookies.sort_by_key(|name| !is_session_cookie(name.trim_start_matches("cookie:")));
     likely.into_iter().chain(cookies).filter(is_plain).take(LIKELY_MAX).collect()
 }
 
@@ -173,7 +166,7 @@ fn credentials(subject: Subject<'_>, headers: &HeaderMap) -> Vec<CredentialSourc
     let known = Vec::from_iter(known.cloned());
     if known.is_empty() {
         let names = cookies(headers).map(|(name, _)| String::from_utf8_lossy(name).into_owned());
-        sources.extend(names.filter(|name| !is_routine(name)).map(CredentialSource::Cookie));
+        sources.extend(names.filter(|name| !is_routine_cookie(name)).map(CredentialSource::Cookie));
     }
     sources.extend(known);
     sources

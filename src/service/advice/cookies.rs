@@ -3,38 +3,10 @@
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, SET_COOKIE};
 
-use super::headers::{is_forgery_token, mentions};
+use super::headers::mentions;
 use crate::auth::tenant::{cookies, may_hold_credential};
 use crate::config::{CredentialSource, Policy};
-
-/// The cookies of analytics, load balancers and consent banners, by how their names begin. A wrong
-/// entry would take a session for a guest, so each belongs to a known product.
-const ROUTINE_PREFIXES: [&str; 22] = [
-    "ARRAffinity",
-    "AWSALB",
-    "AWSELB",
-    "BIGipServer",
-    "CookieConsent",
-    "GCLB",
-    "INGRESSCOOKIE",
-    "Optanon",
-    "__cf_bm",
-    "__cflb",
-    "__stripe_",
-    "__utm",
-    "_cfuvid",
-    "_fbc",
-    "_fbp",
-    "_ga_",
-    "_gat_",
-    "_gcl_",
-    "_hjSession",
-    "_pk_",
-    "ajs_",
-    "cf_clearance",
-];
-const ROUTINE: [&str; 9] =
-    ["_ga", "_gat", "_gid", "django_language", "lang", "language", "locale", "theme", "timezone"];
+use crate::net::header_roles::is_routine_cookie;
 
 /// Cookies that carry a notice to the next page.
 const NOTICE_WORDS: [&str; 2] = ["flash", "messages"];
@@ -45,13 +17,6 @@ const LOGIN_WORDS: [&str; 9] =
 
 /// A longer value is no ID, but the session itself, which frameworks renew with every response.
 const SESSION_ID_BYTES_MAX: usize = 128;
-
-/// Whether a cookie is known to identify nobody to the API.
-pub(super) fn is_routine(name: &str) -> bool {
-    ROUTINE.contains(&name)
-        || ROUTINE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-        || is_forgery_token(name)
-}
 
 pub(super) fn is_login(path: &str) -> bool {
     mentions(path, &LOGIN_WORDS)
@@ -80,7 +45,8 @@ pub(super) fn sets_needed(
         let name = name.trim();
         let is_removal = matches!(value.trim(), "" | "\"\"" | "deleted");
         let is_listed = may_hold_credential(sources, name.as_bytes());
-        if is_removal || (!is_listed && (is_routine(name) || mentions(name, &NOTICE_WORDS))) {
+        if is_removal || (!is_listed && (is_routine_cookie(name) || mentions(name, &NOTICE_WORDS)))
+        {
             return false;
         }
 

@@ -5,7 +5,8 @@ use http::{HeaderMap, HeaderName};
 use protocol::policy::check_compared_header;
 
 use crate::auth::tenant::{cookies, may_hold_credential};
-use crate::config::{CredentialSource, OperationSettings, Policy};
+use crate::config::{CredentialSource, Ignored, OperationSettings, Policy};
+use crate::net::header_roles::{Role, is_session_cookie};
 
 /// The headers that clients send by themselves, apart from those that no policy can compare.
 const ROUTINE: [&str; 9] = [
@@ -35,9 +36,6 @@ const ATTEMPT_WORDS: [&str; 10] = [
     "trace",
 ];
 
-const CREDENTIAL_WORDS: [&str; 10] =
-    ["auth", "credential", "hmac", "jwt", "key", "passw", "secret", "session", "sig", "token"];
-
 /// How the names of headers with the ID of an action end. Proxies add the last one too.
 const ID_ENDINGS: [&str; 8] = [
     "payment-id",
@@ -62,17 +60,25 @@ pub(crate) fn unread<'h>(
     policy: &Policy,
     operation: &OperationSettings,
 ) -> Vec<&'h str> {
+    let is_compared = |name: &HeaderName| {
+        let role = Role::of_header(name.as_str());
+        matches!(role, Some(Role::Credential | Role::Account | Role::DryRun))
+            && !operation.ignored.contains(&Ignored::Header(name.clone()))
+    };
     let is_read = |name: &HeaderName| {
         operation.read_headers().any(|read| read == name)
             || operation.fingerprint.headers().any(|compared| compared == name.as_str())
             || identifies_caller(name, policy)
+            || is_compared(name)
     };
     let names = headers.keys().filter(|name| !is_read(name)).map(HeaderName::as_str);
     let mut unread = Vec::from_iter(names.filter(|name| !is_routine(name)));
 
     // Most cookies mean nothing, but if none is listed, the session's may be misnamed.
     let sources = policy.auth_options.delegated_sources();
-    let is_listed = |name: &[u8]| may_hold_credential(sources, name);
+    let is_listed = |name: &[u8]| {
+        may_hold_credential(sources, name) || is_session_cookie(&String::from_utf8_lossy(name))
+    };
     if headers.contains_key(COOKIE) && !cookies(headers).any(|(name, _)| is_listed(name)) {
         unread.push("cookie");
     }
@@ -106,13 +112,13 @@ fn identifies_caller(name: &HeaderName, policy: &Policy) -> bool {
 /// lists the header, its name decides.
 pub(super) fn is_credential(name: &HeaderName, policy: &Policy) -> bool {
     let has_telling_name =
-        mentions(name.as_str(), &CREDENTIAL_WORDS) && !mentions(name.as_str(), &["idempoten"]);
+        matches!(Role::of_header(name.as_str()), Some(Role::Credential | Role::Signature));
     name == AUTHORIZATION || name == COOKIE || identifies_caller(name, policy) || has_telling_name
 }
 
-/// Whether a header or a cookie guards a session against forged requests. It names no caller.
+/// Whether a header guards a session against forged requests. It names no caller.
 pub(super) fn is_forgery_token(name: &str) -> bool {
-    mentions(name, &["csrf", "xsrf", "nonce"])
+    Role::of_header(name) == Some(Role::ForgeryToken)
 }
 
 /// Whether `text` contains one of these lowercase words, in any case.

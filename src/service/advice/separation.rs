@@ -119,14 +119,16 @@ fn compare(subject: Subject<'_>, names: &[&HeaderName]) -> Option<String> {
     let mut lines = vec![format!("fingerprint.headers = {}", list(rules.headers().chain(added)))];
 
     // An operation's table replaces that of `[defaults]`, so the lines repeat its other rules.
-    let only = rules.only_places().unwrap_or_default();
-    for (setting, places) in [("ignore", rules.ignored_places()), ("only", only)] {
-        if !places.is_empty() {
-            let places = list(places.iter().map(ToString::to_string));
-            lines.push(format!("fingerprint.{setting} = {places}"));
+    let only = rules.only_places().unwrap_or_default().iter().map(ToString::to_string).collect();
+    for (setting, parts) in [("ignore", subject.settings.ignored_parts()), ("only", only)] {
+        if !parts.is_empty() {
+            lines.push(format!("fingerprint.{setting} = {}", list(parts)));
         }
     }
-    Some(subject.widest(&lines.join("\n"), |route| route.fingerprint == *rules))
+    let has_same_table = |route: &OperationSettings| {
+        route.fingerprint == *rules && route.ignored == subject.settings.ignored
+    };
+    Some(subject.widest(&lines.join("\n"), has_same_table))
 }
 
 fn changed_cookies(first: &HeaderMap, other: &HeaderMap) -> Vec<CredentialSource> {

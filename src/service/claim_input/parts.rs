@@ -54,6 +54,13 @@ impl ClaimInput {
         hash(&escapes::normalized(&target).unwrap_or(target)) ^ hash("")
     }
 
+    /// Whether a header in the stored request's `fingerprint.headers` is known to differ.
+    pub(super) fn differs_in_headers(&self, stored: &RequestDigest) -> bool {
+        let first = Details::of_digest(stored).comparison.parts;
+        let own = self.request().map(|request| headers_hash(request, stored.rules()));
+        first.zip(own).is_some_and(|(first, own)| first.headers != own)
+    }
+
     /// The parts that are known to differ. `body_differs` is whether the outline has shown that.
     /// `is_same_caller` is whether the request itself must have caused the mismatch.
     pub(super) fn differing_parts(

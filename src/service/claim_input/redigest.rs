@@ -1,4 +1,4 @@
-//! Compares a request with a stored one whose fingerprint differs, although it may be the same.
+//! Compares a request with a stored one whose digest differs, although it may be the same.
 
 use protocol::Fingerprint;
 use protocol::internal::RequestDigest;
@@ -26,7 +26,15 @@ impl ClaimInput {
         stored: &RequestDigest,
         own: &RequestDigest,
     ) -> Option<RequestDigest> {
+        if own.differs_only_in_context(stored) {
+            self.context.as_ref().filter(|context| context.matches(stored.context()))?;
+            let mut digest = own.clone();
+            digest.set_context(stored.context().to_vec());
+            return Some(digest);
+        }
+
         let Some(mut digest) = self.matching(stored, own) else { return own.ruling_out(stored) };
+        digest.set_context(own.context().to_vec());
 
         // The claim may start a generation, whose retries may have yet other escapes.
         if own.normalized().is_some() {

@@ -88,6 +88,10 @@ pub(crate) fn own_gateway() -> Option<&'static OwnGateway> {
     GATEWAY.get()
 }
 
+pub(crate) fn machine_name() -> &'static str {
+    &HOST
+}
+
 pub(super) fn process_name() -> &'static str {
     GATEWAY.get().map_or_else(|| &*HOST, |gateway| &gateway.name)
 }

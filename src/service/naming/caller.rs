@@ -5,7 +5,7 @@ use http::request::Parts;
 use super::record::Identified;
 use crate::auth::tenant::{Identity, Tenants, unauthenticated};
 use crate::config::naming::{ApiKeyOwner, NamingEnd};
-use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
+use crate::config::policy::reserved::{ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
 use crate::config::{CallerKind, Policy, RouteMatch};
 use crate::problem::Problem;
 use crate::service::backend::Store;
@@ -123,13 +123,13 @@ impl Caller<'_> {
         let owners = [(own.cloned(), NamingEnd::OPEN, false)].into_iter().chain(former);
         for (owner, end, is_revoked) in owners {
             let is_current = owner.as_ref() == own;
-            let caller = match (*self, owner) {
+            let callers = match (*self, owner) {
                 (Self::Client { .. }, owner) => {
                     self.former_client(index, route, active_route, owner, is_current, store).await?
                 }
-                (_, owner) => owner.and_then(|owner| self.through(&owner, route).ok()),
+                (_, owner) => Vec::from_iter(owner.and_then(|it| self.through(&it, route).ok())),
             };
-            if let Some(caller) = caller {
+            for caller in callers {
                 let caller = self.with_forwarded_pieces(index, caller).await;
                 identities.push(FormerIdentity { caller, end, is_revoked });
             }
@@ -146,25 +146,29 @@ impl Caller<'_> {
         owner: Option<Identity>,
         is_current: bool,
         store: &Store,
-    ) -> Result<Option<Identified>, Problem> {
-        let Self::Client { head, tenants, identity } = *self else { return Ok(None) };
+    ) -> Result<Vec<Identified>, Problem> {
+        let Self::Client { head, tenants, identity } = *self else { return Ok(Vec::new()) };
         let (former, callers) = (tenants.former(index), &route.settings.callers);
         let active = identity.ok().zip(active_route).filter(|_| is_current);
         if let Some((identity, active_route)) = active
             && former.is_same(tenants)
             && active_route.settings.callers == *callers
         {
-            return self.through(identity, route).map(Some);
+            return Ok(vec![self.through(identity, route)?]);
         }
         let key = store.credential_key();
         let identity = match former.identify_as(head, callers, owner, store.wall(), key).await {
             Ok(identity) => Some(identity),
             Err(problem) if problem.code().retryable() => return Err(problem),
-            // A verified caller may have switched to a method that the former policy lacked.
-            Err(_) => active
-                .filter(|(it, route)| route.caller_kind(&it.credential) == CallerKind::Verified)
-                .map(|(identity, _)| identity.clone()),
+            Err(_) => None,
         };
-        identity.map(|identity| self.through(&identity, route)).transpose()
+
+        // A verified caller may have switched to a method that the former policy lacked.
+        let is_unknown = identity.as_ref().is_none_or(|it| &*it.credential == ABSENT_CREDENTIAL);
+        let switched = active.filter(|(it, route)| {
+            is_unknown && route.caller_kind(&it.credential) == CallerKind::Verified
+        });
+        let identities = identity.iter().chain(switched.map(|(identity, _)| identity));
+        identities.map(|identity| self.through(identity, route)).collect()
     }
 }

@@ -291,7 +291,8 @@ mod tests {
             |text| PolicyDocument { terms: PolicyTerms::default(), ..stored(text) };
         let rest = "[[operation]]\nmatch = 'POST /a/{*rest}'\n";
         assert_eq!(changes(Some(&stored(rest)), &of_first_release(rest)).len(), 1);
-        let proxy = "[auth.trusted_header]\nname = 'X-Tenant'\nclient_names = ['proxy']\n";
+        let proxy = "[auth.trusted_header]\nname = 'X-Tenant'\nclient_names = ['proxy']\n\
+        [defaults]\nisolate = 'tenant'\n";
         assert_eq!(changes(Some(&of_first_release(proxy)), &stored(proxy)).len(), 1);
         assert_eq!(changes(Some(&stored(proxy)), &of_first_release(proxy)), [""; 0]);
         let with_tenant = format!("{proxy}[[tenant]]\nname = 'a'\n");

@@ -44,7 +44,8 @@ fn a_stored_policy_keeps_the_meaning_of_its_routes() {
 
 #[test]
 fn a_policy_stored_by_an_earlier_release_still_rejects_unlisted_tenants() {
-    let text = "[auth.trusted_header]\nname = 'X-Tenant'\nclient_names = ['proxy']\n";
+    let text = "[auth.trusted_header]\nname = 'X-Tenant'\nclient_names = ['proxy']\n\
+        [defaults]\nisolate = 'tenant'\n";
     let mut stored = super::document(&policy(text), text.to_owned(), "ops".to_owned());
     assert!(super::read(&stored, Path::new("")).unwrap().0.accepts_unlisted_tenants());
     stored.terms = Default::default();

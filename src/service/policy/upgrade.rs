@@ -120,6 +120,11 @@ fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + 
             "for long tokens in a backup of 0.13.0",
             policy.former.long_tokens_at.is_some(),
         ),
+        (
+            RELEASE_0_13,
+            "a header, a cookie or the host in operation.fingerprint.ignore",
+            policy.with_former().flat_map(Policy::with_unlisted).any(|it| !it.ignored.is_empty()),
+        ),
         (RELEASE_0_12, "auth.jwt.audience = [...]", had_audience_list),
         (RELEASE_0_10, "operation.former_names", had_former_names),
         (RELEASE_0_10, "auth.trusted_header.secret_sha256 = [...]", had_secret_list),

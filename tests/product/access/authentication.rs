@@ -29,6 +29,9 @@ tenant_claim = "tid"
 name = "X-Tenant"
 secret_header = "X-Gateway-Secret"
 secret_sha256 = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824"
+
+[defaults]
+isolate = "tenant"
 "#;
 
 /// The trusted proxy's secret header.

@@ -33,6 +33,9 @@ secret_header = "X-Gateway-Secret"
 secret_sha256 = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824"
 "#;
 
+/// Its example names no user.
+const SHARING: &str = "[defaults]\nisolate = 'tenant'\n";
+
 /// The documented gateways: two in the local region, and one in another.
 const GATEWAYS: [&str; 3] = ["10.0.1.11", "10.0.1.12", "10.0.2.11"];
 
@@ -204,7 +207,10 @@ async fn assert_sets_forwarding_headers_and_passes_large_ones(proxy: &Proxy, ups
 fn trusted_proxies_set_the_tenant_and_forwarding_headers() {
     run(async {
         let upstream = Upstream::start().await;
-        let cluster = Setup::single(policy(&["a", "b"], AUTH), upstream.address).start().await;
+        let cluster =
+            Setup::single(policy(&["a", "b"], &[AUTH, SHARING].concat()), upstream.address)
+                .start()
+                .await;
         upstream.on("/pages", |_, _| {
             http::Response::builder().header("link", "x".repeat(60_000)).body(whole("")).unwrap()
         });
@@ -251,7 +257,8 @@ fn shipped_files_serve_the_readmes_policy_and_clear_a_trusted_proxys_headers() {
 fn load_balancers_pass_websockets() {
     run(async {
         let app = App::fastapi().await;
-        let cluster = Setup::single(policy(&["a"], AUTH), app.address).start().await;
+        let cluster =
+            Setup::single(policy(&["a"], &[AUTH, SHARING].concat()), app.address).start().await;
         for proxy in start_all_before(&cluster, trusted_proxies().path()).await {
             websockets::assert_echoes(&mut websockets::open(proxy.address).await).await;
         }

@@ -107,7 +107,8 @@ async fn former_names_wait_for_their_feature_version() {
 
 #[tokio::test]
 async fn a_policy_change_during_an_upgrade_does_not_accept_unlisted_tenants() {
-    let text = "[auth.trusted_header]\nname = 'X-Tenant'\nclient_names = ['proxy']\n";
+    let text = "[auth.trusted_header]\nname = 'X-Tenant'\nclient_names = ['proxy']\n\
+        [defaults]\nisolate = 'tenant'\n";
     for (version, accepts) in [(BASELINE, false), (SUPPORTED, true)] {
         let served = serve();
         served.backend.tell(metadata(1, text, &[1]), metadata(1, text, &[1]));

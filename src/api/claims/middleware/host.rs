@@ -87,10 +87,16 @@ pub(super) async fn select(
         names_by_host(&api.policy)
             || api.policy.former.policies().iter().any(|it| names_by_host(&it.policy))
     };
-    if !request_host(&incoming.head.headers).is_empty() || !is_named_by_host() {
-        return routing.apply(api, call, incoming).await.map(|()| None);
+    if request_host(&incoming.head.headers).is_empty() {
+        if is_named_by_host() {
+            return Box::pin(select_by_authority(api, call, routing, incoming)).await;
+        }
+        // It names no record, but belongs to the request's context.
+        if let Some(host) = routing.authority.as_deref().and_then(host_of) {
+            Arc::make_mut(incoming).head.headers.insert(HOST, host);
+        }
     }
-    Box::pin(select_by_authority(api, call, routing, incoming)).await
+    routing.apply(api, call, incoming).await.map(|()| None)
 }
 
 async fn select_by_authority(

@@ -30,6 +30,29 @@ async fn callers_have_separate_keys_without_any_setting() {
 }
 
 #[tokio::test]
+async fn user_may_refresh_credentials_but_not_change_accounts() {
+    let served = serve();
+    let send = async |attempt: &str, account: &str, authority: &str| {
+        let headers = [
+            ("Idempotency-Key", "k"),
+            ("Authorization", attempt),
+            ("Cookie", &format!("sessionid={attempt}")),
+            ("X-Workspace", account),
+        ];
+        let request = with(request("alice", attempt), "headers", json!(headers));
+        served.call(&format!("/http?authority={authority}"), request).await
+    };
+    let granted = send("1", "a", "a.example").await;
+    served.call("/http/complete", completion(&granted, 201)).await;
+
+    for (account, authority, status) in
+        [("a", "a.example", 201), ("b", "a.example", 422), ("a", "b.example", 422)]
+    {
+        assert_eq!(send("2", account, authority).await.body["response"]["status"], status);
+    }
+}
+
+#[tokio::test]
 async fn duplicate_from_a_browser_gets_a_page() {
     let served = serve();
     served.call("/http", request("alice", "1")).await;

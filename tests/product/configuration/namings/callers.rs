@@ -25,7 +25,7 @@ fn retry_finds_its_record_after_a_trusted_proxy_is_added() {
         post(&cluster, &api_key("a"), &[]).await;
         let trusted = format!(
             "[auth.trusted_header]\nname = 'X-Tenant'\nsecret_header = 'X-Secret'\n\
-             secret_sha256 = '{}'\n",
+             secret_sha256 = '{}'\n[defaults]\nisolate = 'tenant'\n",
             digest("proxy")
         );
         apply(&cluster, &with(&trusted)).await;

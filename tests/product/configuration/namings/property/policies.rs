@@ -157,7 +157,7 @@ impl Settings {
     }
 
     pub(super) fn isolates_api_keys(&self) -> bool {
-        !self.isolate.is_empty()
+        !self.isolate.is_empty() && !matches!(self.auth, Auth::Proxy)
     }
 
     pub(super) fn swaps_keys(&self) -> bool {
@@ -178,6 +178,7 @@ impl Settings {
     pub(super) fn render(&self, mode: &str, auth_endpoint: SocketAddr) -> String {
         let Self { tenant_claim, name, scope, scope_by, key, guests, isolate, service, .. } = self;
         let (root, profile) = (self.root, self.profile);
+        let isolate = if matches!(self.auth, Auth::Proxy) { "isolate = 'tenant'" } else { isolate };
         let mode = if self.is_shadow { "shadow" } else { mode };
         let mut text = admin("ops", "operator") + &self.auth(auth_endpoint);
         text += &tenant(self.application, "claims", &[("server", "application")]);

@@ -1,0 +1,161 @@
+//! The *context* of a request: the headers that say who sends it, for which account, and whether it
+//! is only a dry run.
+//!
+//! Two users behind one staging password may send the same key and body. The second must not get
+//! the first one's response. But it cannot get a record of its own either, because it may be the
+//! first user with a new session, whose request would run again. So a record keeps a hash of each
+//! such header, and a request that differs in one is refused.
+//!
+//! The shard compares contexts as bytes. If they differ, [`Context::differences`] says whether that
+//! matters, and the claim otherwise goes on with the stored context.
+
+mod collect;
+mod hosts;
+mod refusal;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(crate) use self::collect::Collector;
+
+/// Which parts of a caller's requests are compared. Each includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Coverage {
+    /// For an identified user, who may refresh any credential.
+    Accounts = 1,
+    /// For a caller that may be several users.
+    Credentials = 2,
+    /// For a request without a known credential, in which anything might be one.
+    Everything = 3,
+}
+
+/// The kinds of entries. Their numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    /// The subject of a JWT.
+    Subject = 1,
+    Host = 2,
+    DryRun = 3,
+    Account = 4,
+    Credential = 5,
+    SessionCookie = 6,
+    OtherHeader = 7,
+    OtherCookie = 8,
+    /// Shows that the policy ignores every cookie.
+    AllCookies = 9,
+    /// All the entries for which there was no room.
+    Rest = 10,
+}
+
+/// A part, and what tells its entries apart. That is the name of a header of the table, so that an
+/// error can name it. Any other name may hold personal data, and is hashed.
+type Label = (Part, Vec<u8>);
+
+/// The hash of a value.
+type Hash = [u8; 8];
+
+/// Stands for the value of a part that the policy ignores, also if the request lacks it. A later
+/// policy may not ignore it, and must still accept the request's retry.
+const IGNORED: Hash = [0; 8];
+
+/// Marks the coverage of an import, whose request may have had more headers than are known.
+const PARTIAL: u8 = 0x80;
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Context {
+    coverage: Coverage,
+    is_partial: bool,
+    entries: BTreeMap<Label, Hash>,
+    /// The names that are hashed in labels. A stored context has none.
+    names: BTreeMap<Label, String>,
+}
+
+impl Part {
+    const ALL: [Self; 10] = [
+        Self::Subject,
+        Self::Host,
+        Self::DryRun,
+        Self::Account,
+        Self::Credential,
+        Self::SessionCookie,
+        Self::OtherHeader,
+        Self::OtherCookie,
+        Self::AllCookies,
+        Self::Rest,
+    ];
+
+    /// The least coverage that includes it.
+    fn coverage(self) -> Coverage {
+        match self {
+            Self::Subject | Self::Host | Self::DryRun | Self::Account | Self::Rest => {
+                Coverage::Accounts
+            }
+            Self::Credential | Self::SessionCookie | Self::AllCookies => Coverage::Credentials,
+            Self::OtherHeader | Self::OtherCookie => Coverage::Everything,
+        }
+    }
+
+    fn is_cookie(self) -> bool {
+        matches!(self, Self::SessionCookie | Self::OtherCookie)
+    }
+}
+
+impl Context {
+    /// The coverage, and then each entry as its part, the length of its label, the label and a hash.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = vec![self.coverage as u8 | if self.is_partial { PARTIAL } else { 0 }];
+        for ((part, label), hash) in &self.entries {
+            out.extend([*part as u8, u8::try_from(label.len()).expect("labels are short")]);
+            out.extend(label.iter().chain(hash));
+        }
+        out
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (head, mut rest) = bytes.split_first()?;
+        let coverages = [Coverage::Accounts, Coverage::Credentials, Coverage::Everything];
+        let coverage = coverages.into_iter().find(|it| *it as u8 == head & !PARTIAL)?;
+
+        let mut entries = BTreeMap::new();
+        while let [tag, length, after @ ..] = rest {
+            let part = Part::ALL.into_iter().find(|it| *it as u8 == *tag)?;
+            let (label, after) = after.split_at_checked(usize::from(*length))?;
+            let (hash, after) = after.split_first_chunk()?;
+            entries.insert((part, label.to_vec()), *hash);
+            rest = after;
+        }
+        let is_partial = head & PARTIAL != 0;
+        rest.is_empty().then_some(Self { coverage, is_partial, entries, names: BTreeMap::new() })
+    }
+
+    /// Whether a request in this context may be a retry of one with the `stored` context.
+    pub(crate) fn matches(&self, stored: &[u8]) -> bool {
+        self.differences(stored).is_empty()
+    }
+
+    /// The entries that keep this request from being a retry of the stored one.
+    fn differences(&self, stored: &[u8]) -> Vec<Label> {
+        if stored.is_empty() {
+            return Vec::new();
+        }
+        let Some(stored) = Self::decode(stored) else { return vec![(Part::Rest, Vec::new())] };
+
+        let both = [self, &stored];
+        let coverage = self.coverage.min(stored.coverage);
+        let all_cookies = (Part::AllCookies, Vec::new());
+        let ignores_cookies = both.iter().any(|it| it.entries.contains_key(&all_cookies));
+        let differs = |label: &&Label| match both.map(|it| it.entries.get(*label)) {
+            [Some(&IGNORED), _] | [_, Some(&IGNORED)] => false,
+            [Some(own), Some(first)] => own != first,
+            // A request may reach a node by its address, and a JWT's tenant has other callers too.
+            _ if matches!(label.0, Part::Host | Part::Subject) => false,
+            [_, first] => first.is_some() || !stored.is_partial,
+        };
+
+        let labels = BTreeSet::from_iter(both.iter().flat_map(|it| it.entries.keys()));
+        let is_compared = |(part, _): &&Label| {
+            part.coverage() <= coverage && !(part.is_cookie() && ignores_cookies)
+        };
+        labels.into_iter().filter(is_compared).filter(differs).cloned().collect()
+    }
+}

@@ -1,0 +1,89 @@
+//! The error for a request whose context differs from that of its key.
+
+use super::{Context, Label, Part};
+use crate::problem::{Code, OTHER_CONTEXT, OTHER_CREDENTIAL, Problem};
+use crate::telemetry::log_limit::LogLimit;
+
+/// How many differences an error lists.
+const LISTED_MAX: usize = 8;
+
+impl Context {
+    /// The `key-reused` error, unless this context [matches](Self::matches) the stored one. The
+    /// request may be a retry, so it may have been executed. `route` names it in the log.
+    pub(crate) fn refusal(
+        &self,
+        stored: &[u8],
+        route: impl FnOnce() -> Option<String>,
+    ) -> Option<Problem> {
+        static LOG: LogLimit = LogLimit::new();
+
+        let differences = self.differences(stored);
+        // An entry that has a name explains the most.
+        let first = differences.iter().min_by_key(|label| self.setting_name(label).is_none())?;
+        let (difference, remedy) = self.explain(first);
+        if LOG.allows() {
+            tracing::warn!(
+                operation = route(),
+                "a key was refused because its request differs in {difference}; {remedy}"
+            );
+        }
+
+        let detail = format!(
+            "this key was already used with a request that differs in {difference}, and that \
+             request may have been executed; check its outcome before using a new key. In the \
+             idempotency policy, {remedy}"
+        );
+        let is_credential =
+            matches!(first.0, Part::Subject | Part::Credential | Part::SessionCookie);
+        let cause = if is_credential { OTHER_CREDENTIAL } else { OTHER_CONTEXT };
+        let names = differences.iter().filter_map(|label| self.setting_name(label));
+        let problem = Problem::new(Code::KeyReused, detail).caused_by(cause).may_have_executed();
+        Some(problem.member("context", Vec::from_iter(names.take(LISTED_MAX))))
+    }
+
+    /// The entry as a policy names it, if its name is known.
+    fn setting_name(&self, label @ (part, stored_name): &Label) -> Option<String> {
+        let in_table = || str::from_utf8(stored_name).ok().filter(|it| !it.starts_with('\0'));
+        match part {
+            Part::Subject => Some("subject".to_owned()),
+            Part::Host => Some("host".to_owned()),
+            Part::DryRun | Part::Account | Part::Credential => {
+                Some(format!("header:{}", in_table()?))
+            }
+            Part::OtherHeader => Some(format!("header:{}", self.names.get(label)?)),
+            Part::SessionCookie | Part::OtherCookie => {
+                Some(format!("cookie:{}", self.names.get(label)?.escape_default()))
+            }
+            Part::AllCookies | Part::Rest => None,
+        }
+    }
+
+    /// What differs, and what the operator can do about it.
+    fn explain(&self, label: &Label) -> (String, String) {
+        let kind = if label.0.is_cookie() { "cookie" } else { "header" };
+        let (difference, name) = match self.setting_name(label) {
+            Some(name) => (format!("its {}", name.replacen(':', " ", 1)), name),
+            None => (format!("a {kind}"), format!("{kind}:NAME")),
+        };
+
+        let own_keys = match label.0 {
+            Part::Subject => {
+                let remedy = "isolate = \"credential\" gives each user keys of their own, and \
+                              isolate = \"tenant\" lets users share their responses";
+                return ("the subject of its token".to_owned(), remedy.to_owned());
+            }
+            Part::Host | Part::DryRun => format!("scope_by = [\"{name}\"]"),
+            Part::Account | Part::OtherHeader | Part::Rest => {
+                format!("scope_by = [\"{name}\"], or \"from\" if it is a credential,")
+            }
+            Part::Credential | Part::SessionCookie | Part::OtherCookie | Part::AllCookies => {
+                format!("from = [\"{name}\"] with [auth.forward] or credentials = \"stable\"")
+            }
+        };
+        let remedy = format!(
+            "{own_keys} gives such a request keys of its own, and fingerprint.ignore = \
+             [\"{name}\"] accepts it as a retry"
+        );
+        (difference, remedy)
+    }
+}
