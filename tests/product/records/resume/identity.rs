@@ -174,7 +174,7 @@ fn policy_change_keeps_journal_keys_after_a_restore() {
 #[test]
 fn passthrough_credential_cannot_become_an_api_key_after_a_restore() {
     run(async {
-        let passthrough = "[auth.passthrough]\ntenant = 'guests'\ncredentials = 'rotating'\n";
+        let passthrough = "[auth.passthrough]\ntenant = 'guests'\ncredentials = 'stable'\n";
         let (cluster, _upstream) = restored(passthrough).await;
         let refused = cluster.apply(0, &(rules(passthrough) + &policy(&["b"], "")), false).await;
         assert!(refused.text().contains("restored backup"), "{refused:?}");
