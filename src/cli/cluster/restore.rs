@@ -244,7 +244,7 @@ fn parse_replacement(file: &Path, place: &Path, text: &str) -> Result<Policy, Co
         findings.into_iter().map(|it| Diagnostic { file: file.to_owned(), ..it }).collect()
     };
     policy::refuse_empty(file, text)?;
-    let (policy, warnings) = Policy::parse(place, text)
+    let (policy, warnings) = Policy::parse_at_startup(place, text)
         .map_err(|refused| ConfigError { findings: of_file(refused.findings) })?;
     print_warnings(&of_file(warnings));
     Ok(policy)

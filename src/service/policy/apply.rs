@@ -245,7 +245,14 @@ pub(crate) async fn apply(
 ) -> Result<ApplyReport, ApplyError> {
     let (bytes, check, abandons) = (update.text.len(), update.check, update.abandon_old_names);
     let entry = update.purpose.entry(&update.author).detail("abandon_old_names", abandons);
-    let parse = if update.from_backup.is_some() { Policy::parse_accepted } else { Policy::parse };
+    let parse = if update.from_backup.is_some() {
+        Policy::parse_accepted
+    } else if update.author == super::restore::AUTHOR {
+        // The replacement is the lost cluster's last policy, which may predate a rule.
+        Policy::parse_at_startup
+    } else {
+        Policy::parse
+    };
     let work = move || (parse(&place(&update.folder), &update.text), update);
     let (parsed, update) = offload::run_unqueued(bytes, work).await;
     let (mut policy, mut warnings) = parsed?;

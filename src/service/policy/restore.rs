@@ -164,7 +164,7 @@ fn policies(
 ) -> Result<(Policy, Option<Policy>), RestoreError> {
     let (stored, _) = read(backup, folder).map_err(|error| RestoreError::Backup(error.into()))?;
     let PolicyChoice::Replacement { text, .. } = choice else { return Ok((stored, None)) };
-    let (replacement, _) = Policy::parse(&place(folder), text)
+    let (replacement, _) = Policy::parse_at_startup(&place(folder), text)
         .map_err(|error| RestoreError::InvalidReplacement(error.into()))?;
     Ok((stored, Some(replacement)))
 }

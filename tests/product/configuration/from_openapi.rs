@@ -179,7 +179,7 @@ fn parameter_that_may_be_a_credential_is_only_suggested() {
     ] {
         let operation = json!({ "parameters": [{ "in": place, "name": name }] });
         let (policy, warnings) = generate("post", &operation);
-        let declared = "from = [\"header:Api-Key\"]\ncredentials = \"stable\"\n";
+        let declared = "from = [\"header:Api-Key\"]\ncredentials = \"rotating\"\n";
         assert!(policy.contains(declared), "{policy}");
         assert_eq!(warnings.contains(&format!("\"{place}:{name}\"")), is_suggested, "{warnings}");
     }

@@ -475,7 +475,11 @@ fn records_of_0_9_0_follow_a_rotated_api_key_and_a_declared_rename() {
         cluster.ready().await;
         Admin("ops", cluster.api(0)).features_active().await;
 
+        // All API keys for the gateway must share the keys of rotating passthrough.
+        let key_of_b = format!("{}\", use = [", digest(&api_key("b")));
         let shared = read(&cluster, "policy.toml")
+            .replace(&format!("{key_of_b}\"gateway\", "), &key_of_b)
+            .replace("isolate = \"credential\"\n", "")
             .replace("tenant = \"users\"", "tenant = \"a\"")
             .replace("\"stable\"", "\"rotating\"");
         let rotated = shared
