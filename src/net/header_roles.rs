@@ -31,7 +31,8 @@ pub(crate) enum Role {
 }
 
 /// The meaning of one word. If a name has several, the last in this order decides. So
-/// `X-Project-Key` selects an account, `X-User-Token` is a credential, and `X-User-Agent` is neither.
+/// `X-Project-Key` selects an account, `X-User-Token` is a credential, and `X-User-Agent` is
+/// neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Word {
     Key,

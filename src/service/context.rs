@@ -101,7 +101,8 @@ impl Part {
 }
 
 impl Context {
-    /// The coverage, and then each entry as its part, the length of its label, the label and a hash.
+    /// The coverage, and then each entry as its part, the length of its label, the label and a
+    /// hash.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = vec![self.coverage as u8 | if self.is_partial { PARTIAL } else { 0 }];
         for ((part, label), hash) in &self.entries {

@@ -28,7 +28,8 @@ const MESSAGE: &[&str] = &[
     "upgrade",
 ];
 
-/// What clients write anew for each attempt. A browser changes the last four when it resends a form.
+/// What clients write anew for each attempt. A browser changes the last four when it resends a
+/// form.
 const RETRY: &[&str] = &[
     "amz-sdk-invocation-id",
     "amz-sdk-request",

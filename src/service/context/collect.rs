@@ -110,7 +110,8 @@ impl Collector<'_> {
         credential != ANONYMOUS_CREDENTIAL && !credential.starts_with(PASSTHROUGH_PREFIX)
     }
 
-    /// The subject of a JWT whose user shares keys with others, although the policy does not say so.
+    /// The subject of a JWT whose user shares keys with others, although the policy does not say
+    /// so.
     fn shared_subject(&self) -> Option<&str> {
         let subject = self.record.identity.credential.strip_prefix(JWT_PREFIX)?;
         let has_own_keys = || self.record.name.scope().is_some_and(|it| it.credential.is_some());

@@ -1,6 +1,6 @@
 //! Switches a cluster to the newest rules for the spellings of a path. With feature version 9 they
-//! become one request, and with version 10 a spelling of a route wins over a catch-all. The same step
-//! makes version 18 verify long JWTs, which passthrough or forward auth has received until then.
+//! become one request, and with version 10 a spelling of a route wins over a catch-all. The same
+//! step makes version 18 verify long JWTs, which until then go to passthrough or forward auth.
 //!
 //! That changes record names, so it waits until every member can follow, and has a barrier and a
 //! former naming like any other change. A new cluster takes the same step before it serves.

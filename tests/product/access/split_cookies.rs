@@ -3,14 +3,12 @@
 use std::fs;
 use std::net::SocketAddr;
 
-use http::Method;
 use serde_json::json;
 
 use super::encryption::{ENCRYPTION, write_keys};
 use super::passthrough_auth::{operate, passthrough, post};
 use crate::configuration::namings::apply;
 use crate::support::cluster::{Cluster, Setup};
-use crate::support::http::send;
 use crate::support::run;
 use crate::support::upstream::Upstream;
 

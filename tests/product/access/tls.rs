@@ -21,7 +21,8 @@ use crate::support::policy::{admin, api_key, policy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
 
-const TRUSTED: &str = "[auth.trusted_header]\nname = \"X-Tenant\"\nclient_names = [\"gateway.eu.example\"]\n\
+const TRUSTED: &str = "[auth.trusted_header]\nname = \"X-Tenant\"\n\
+    client_names = [\"gateway.eu.example\"]\n\
      [defaults]\nisolate = \"tenant\"\n";
 
 /// An authority that issues into the cluster's folder.

@@ -253,9 +253,9 @@ fn diff_after_stray_requests_only_raises_a_timeout() {
 
         // The advice is not about the operations of another policy.
         let file = cluster.folder.path().join("mine.toml");
-        fs::write(&file, text.replace("\"rotating\"", "\"stable\"")).unwrap();
+        fs::write(&file, text.replace("header:Authorization", "header:X-Token")).unwrap();
         let command = format!("policy advice mine.toml --api {}", cluster.api(0));
-        assert!(cluster.cli(&command).await.unwrap_err().contains("auth.passthrough.credentials"));
+        assert!(cluster.cli(&command).await.unwrap_err().contains("auth.passthrough.from"));
 
         fs::write(&file, first_policy(&slow)).unwrap();
         assert!(cluster.cli(&command).await.unwrap().contains("- admin[\"ops\"].role"));
