@@ -1,7 +1,8 @@
 //! `oncegate verify`: injects faults into requests to a user's API, and counts their effects.
 //!
 //! ```text
-//! scenarios ──▶ temporary gateway ──▶ relay ──▶ the API ──▶ relays ──▶ its providers ```
+//! scenarios ──▶ temporary gateway ──▶ relay ──▶ the API ──▶ relays ──▶ its providers
+//! ```
 //!
 //! The gateway is the ordinary one. Only the relays cut connections and ask for interruptions, so
 //! no server has code that could.

@@ -74,6 +74,9 @@ impl Search<'_> {
         if let Some(guest) = self.guest_without_cookie(&located) {
             Box::pin(self.refuse_key_of(&guest, &located)).await?;
         }
+        if self.may_outlive_redirect(&located) {
+            return Box::pin(self.find_follower(located)).await;
+        }
         Ok(located)
     }
 

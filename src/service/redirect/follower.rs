@@ -13,7 +13,7 @@ use protocol::internal::{Claim, CommandOutput, Outcome, Record};
 use protocol::{IdempotencyKey, RecordName};
 
 use super::{Mark, digest, url_of};
-use crate::config::{Mode, REDIRECT_MARKER};
+use crate::config::{KeyScope, Mode, REDIRECT_MARKER};
 use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::claim_input::{ClaimInput, HttpRequest};
@@ -54,13 +54,49 @@ impl Search<'_> {
     /// # Errors
     ///
     /// If a record cannot be read.
-    pub(crate) async fn follow_redirects(&self, mut located: Located) -> Result<Located, Problem> {
+    pub(crate) async fn follow_redirects(&self, located: Located) -> Result<Located, Problem> {
         let Subject::Request(request) = &located.subject else { return Ok(located) };
-        let record = &mut located.record;
         let (mode, deadline) = (self.mode, self.deadline);
-        let chain = Chain { store: self.store, first: &record.name, mode, deadline };
-        let Some(step) = chain.step_to(request).await? else { return Ok(located) };
+        let chain = Chain { store: self.store, first: &located.record.name, mode, deadline };
+        Ok(match chain.step_to(request).await? {
+            Some(step) => self.at_step(located, &step),
+            None => located,
+        })
+    }
 
+    /// Whether the request could follow the redirect of a route with a shorter retention.
+    pub(crate) fn may_outlive_redirect(&self, located: &Located) -> bool {
+        let Subject::Request(request) = &located.subject else { return false };
+        if located.record.operation.is_none() || located.is_former {
+            return false;
+        }
+        let retention = request.route(self.policy).settings.retention;
+        self.policy
+            .with_unlisted()
+            .any(|it| it.scope == KeyScope::Account && it.retention < retention)
+    }
+
+    /// Finds a follower's record without that of its redirect, which may have expired.
+    ///
+    /// # Errors
+    ///
+    /// If the record cannot be looked up.
+    pub(crate) async fn find_follower(&self, located: Located) -> Result<Located, Problem> {
+        let Subject::Request(request) = &located.subject else { return Ok(located) };
+        let step = digest_of(request);
+        let own = step.as_ref().and_then(|step| name_at(&located.record.name, step));
+        let Some((step, own)) = step.zip(own) else { return Ok(located) };
+
+        let own = if self.mode == Mode::Shadow { own.observed() } else { own };
+        let name = self.store.stored_name(&own)?;
+        let naming = self.policy.naming_version();
+        let status = self.store.name_status(&name, naming, false, self.deadline).await?;
+        Ok(if status.generation.is_some() { self.at_step(located, &step) } else { located })
+    }
+
+    /// Gives the record the name of a follower whose target has the digest `step`.
+    fn at_step(&self, mut located: Located, step: &str) -> Located {
+        let record = &mut located.record;
         let upstream_name = match &mut record.upstream_key {
             Some(ForwardedKey::Derived { name, .. } | ForwardedKey::Scoped { name, .. }) => {
                 Some(name)
@@ -68,13 +104,13 @@ impl Search<'_> {
             Some(ForwardedKey::Raw(_)) | None => None,
         };
         for name in upstream_name.into_iter().chain([&mut record.name]) {
-            if let Some(own) = name_at(name, &step) {
+            if let Some(own) = name_at(name, step) {
                 *name = own;
             }
         }
         // The store of a former record refuses to create one.
         let store = if located.is_former { self.store.clone() } else { located.store };
-        Ok(Located { store, is_former: false, ..located })
+        Located { store, is_former: false, ..located }
     }
 }
 

@@ -170,6 +170,23 @@ fn follower_that_crashes_is_blocked_and_can_be_resolved() {
 }
 
 #[test]
+fn follower_is_replayed_after_its_redirect_has_expired() {
+    run(async {
+        let short = "[[operation]]\nmatch = 'POST /pay'\nretention = '3s'\nshort_retention = true\n\
+            lease = '2s'\nretry_budget = { attempts = 1, max_backoff = '500ms' }";
+        let (cluster, api) = start(&format!("{ACCOUNT}{short}")).await;
+        redirect(&api, "/pay", "/receipt");
+        let post = async |path| Order::new("k").path(path).post(cluster.gateway(0)).await;
+        assert_eq!(post("/pay").await.status, 307);
+        assert_eq!(post("/receipt").await.status, 201);
+
+        sleep(Duration::from_secs(4)).await;
+        assert!(post("/receipt").await.is_replay());
+        assert_eq!(api.executions("k"), 2);
+    });
+}
+
+#[test]
 fn middleware_stores_a_handlers_307_and_releases_a_routers() {
     run(async {
         let (cluster, _api) = start(ACCOUNT).await;
