@@ -27,7 +27,7 @@ pub use crate::compat::config::*;
 pub(crate) use auth::TENANT_PLACEHOLDER;
 pub(crate) use auth::options::{
     AuthOptions, CredentialSource, Endpoint, ForwardAuth, ForwardCaller, ForwardTarget,
-    ForwardTenant, JwtOptions, Rotation,
+    ForwardTenant, JwtOptions, Passthrough, Rotation,
 };
 pub(crate) use auth::sso::{SSO_PREFIX, SsoSettings};
 pub use auth::{AuthSettings, JwtSettings, SharedSecret, TrustedHeader};

@@ -37,7 +37,7 @@ use super::token::{TOKEN_BYTES_MAX, TokenError, is_subject};
 use crate::config::policy::reserved::{
     ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, TRUSTED_CREDENTIAL,
 };
-use crate::config::{AuthOptions, Callers, Policy, Rotation, TrustedHeader, is_name};
+use crate::config::{AuthOptions, Callers, Passthrough, Policy, Rotation, TrustedHeader, is_name};
 use crate::net::listener::Client;
 use crate::problem::{Code, NO_CREDENTIAL, Problem};
 
@@ -247,14 +247,24 @@ impl Tenants {
             }
         }
 
-        let rotating = options.passthrough.as_ref().filter(|it| it.rotation == Rotation::Rotating);
-        let (tenant, credential) = match (&callers.tenant, rotating) {
+        let (tenant, credential) = match (&callers.tenant, self.admitting_anyone(callers)) {
             (Some(tenant), _) => (tenant, ANONYMOUS_CREDENTIAL),
             (None, Some(passthrough)) => (&passthrough.tenant, ABSENT_CREDENTIAL),
             (None, None) => return Err(self.unlisted_credential(headers)),
         };
         self.require_complete()?;
         Ok(Identity { tenant: Arc::clone(tenant), credential: credential.into() })
+    }
+
+    /// `"rotating"` passthrough, unless users who sign in through a JWT or a proxy have other keys.
+    /// A retry after that sign-in would run again.
+    fn admitting_anyone(&self, callers: &Callers) -> Option<&Passthrough> {
+        let Registry { options, tokens, trusted_header, .. } = &*self.shared;
+        let rotating =
+            options.passthrough.as_ref().filter(|it| it.rotation == Rotation::Rotating)?;
+        let shares_keys =
+            options.jwt.tenant.as_ref() == Some(&rotating.tenant) && !callers.isolates;
+        (trusted_header.is_none() && (tokens.is_none() || shares_keys)).then_some(rotating)
     }
 
     /// Whether a request with an unlisted `Authorization` or API key header counts as anonymous. If

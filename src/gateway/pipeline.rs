@@ -371,7 +371,7 @@ impl Gateway {
             input,
             answer_within: operation.max_execution.plus(operation.lease),
             timing: matched.settings.timing,
-            watch: Watch::new(self.advisor(matched, head)),
+            watch: Watch::new(self.advisor(matched, head).of_caller(&identity.credential)),
             resumes: matched.settings.resume.map(|_| operation.name.clone()),
             outgoing: UpstreamRequest { target, headers, case, method, key, body },
             store_policy,

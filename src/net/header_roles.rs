@@ -47,9 +47,15 @@ enum Word {
 impl Role {
     /// The role of the header with this lowercase name.
     pub(crate) fn of_header(name: &str) -> Option<Self> {
-        // These name a browser's navigation, the previous hop, a transport and a replica's state.
+        // These describe a navigation, the previous hop, a transport or the state of a replica.
         let is_exception = name.starts_with("sec-")
-            || matches!(name, "proxy-authorization" | "mcp-session-id" | "x-ms-session-token");
+            || matches!(
+                name,
+                "proxy-authorization"
+                    | "x-forwarded-client-cert"
+                    | "mcp-session-id"
+                    | "x-ms-session-token"
+            );
         Self::of_words(name).filter(|_| !is_exception)
     }
 
@@ -87,16 +93,15 @@ impl Role {
 
 fn single(word: &str) -> Option<Word> {
     Some(match word {
-        "accesskey" | "apikey" | "appkey" | "auth" | "authentication" | "authkey"
-        | "authorization" | "identity" | "key" | "login" | "oauth" | "oidc" | "secretkey" => {
-            Word::Key
-        }
+        "accesskey" | "apikey" | "appkey" | "auth" | "authentication" | "authkey" | "cert"
+        | "certificate" | "authorization" | "identity" | "key" | "login" | "oauth" | "oidc"
+        | "secretkey" => Word::Key,
         "accesstoken" | "apisecret" | "apitoken" | "apptoken" | "assertion" | "authtoken"
         | "bearer" | "credential" | "credentials" | "idtoken" | "jwt" | "passphrase" | "passwd"
         | "password" | "secret" | "sess" | "session" | "sessiontoken" | "sid" | "ticket"
         | "token" | "userinfo" | "usertoken" => Word::Token,
         "account" | "anchormailbox" | "behalf" | "business" | "caller" | "callerobject"
-        | "clientid" | "company" | "customer" | "email" | "entity" | "environment"
+        | "clientid" | "company" | "consumer" | "customer" | "email" | "entity" | "environment"
         | "impersonate" | "impersonation" | "livemode" | "marketplace" | "merchant"
         | "mscrmcaller" | "namespace" | "org" | "organisation" | "organization" | "partner"
         | "profile" | "project" | "realm" | "role" | "sandbox" | "scope" | "seller" | "shop"
@@ -104,10 +109,10 @@ fn single(word: &str) -> Option<Word> {
         | "user" | "username" | "workspace" => Word::Account,
         "dryrun" | "precognition" | "preview" | "simulate" | "simulation" | "validate"
         | "validateonly" | "validation" => Word::DryRun,
-        "affinity" | "attempt" | "captcha" | "correlation" | "country" | "date" | "hcaptcha"
-        | "idempotence" | "idempotency" | "idempotent" | "ip" | "language" | "locale"
-        | "posthog" | "recaptcha" | "retry" | "time" | "timestamp" | "timezone" | "trace"
-        | "turnstile" => Word::Unrelated,
+        "affinity" | "attempt" | "callback" | "captcha" | "correlation" | "country" | "date"
+        | "hcaptcha" | "idempotence" | "idempotency" | "idempotent" | "ip" | "language"
+        | "locale" | "posthog" | "recaptcha" | "retry" | "time" | "timestamp" | "timezone"
+        | "trace" | "turnstile" => Word::Unrelated,
         "digest" | "dpop" | "hmac" | "sig" | "sign" | "signature" => Word::Signature,
         "antiforgery"
         | "authenticity"

@@ -16,8 +16,7 @@ use super::context::Context;
 use super::details::{Details, NewDetails, Origin, UpstreamKey, own_gateway};
 use super::journal::Proof;
 use super::naming::{ForwardedKey, NamedRecord};
-use crate::auth::tenant::has_long_token;
-use crate::auth::tenant::{Identity, requires_match, shares_with_unverified};
+use crate::auth::tenant::{Identity, has_long_token, requires_match, shares_with_unverified};
 use crate::config::{Policy, RouteMatch};
 use crate::problem::{Code, Problem};
 

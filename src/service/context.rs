@@ -44,6 +44,8 @@ enum Part {
     AllCookies = 9,
     /// All the entries for which there was no room.
     Rest = 10,
+    /// A cookie that only its entry in `from` shows to be a session.
+    ListedCookie = 11,
 }
 
 /// A part, and what tells its entries apart. That is the name of a header of the table, so that an
@@ -68,10 +70,13 @@ pub(crate) struct Context {
     entries: BTreeMap<Label, Hash>,
     /// The names that are hashed in labels. A stored context has none.
     names: BTreeMap<Label, String>,
+    /// The headers that oncegate itself reads. They are not stored, but the policy of a stored
+    /// context may not have read them yet.
+    ours: BTreeSet<Label>,
 }
 
 impl Part {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Subject,
         Self::Host,
         Self::DryRun,
@@ -82,6 +87,7 @@ impl Part {
         Self::OtherCookie,
         Self::AllCookies,
         Self::Rest,
+        Self::ListedCookie,
     ];
 
     /// The least coverage that includes it.
@@ -90,17 +96,29 @@ impl Part {
             Self::Subject | Self::Host | Self::DryRun | Self::Account | Self::Rest => {
                 Coverage::Accounts
             }
-            Self::Credential | Self::SessionCookie | Self::AllCookies => Coverage::Credentials,
+            Self::Credential | Self::SessionCookie | Self::AllCookies | Self::ListedCookie => {
+                Coverage::Credentials
+            }
             Self::OtherHeader | Self::OtherCookie => Coverage::Everything,
         }
     }
 
     fn is_cookie(self) -> bool {
-        matches!(self, Self::SessionCookie | Self::OtherCookie)
+        matches!(self, Self::SessionCookie | Self::OtherCookie | Self::ListedCookie)
     }
 }
 
 impl Context {
+    fn empty(coverage: Coverage) -> Self {
+        Self {
+            coverage,
+            is_partial: false,
+            entries: BTreeMap::new(),
+            names: BTreeMap::new(),
+            ours: BTreeSet::new(),
+        }
+    }
+
     /// The coverage, and then each entry as its part, the length of its label, the label and a
     /// hash.
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -126,7 +144,7 @@ impl Context {
             rest = after;
         }
         let is_partial = head & PARTIAL != 0;
-        rest.is_empty().then_some(Self { coverage, is_partial, entries, names: BTreeMap::new() })
+        rest.is_empty().then_some(Self { is_partial, entries, ..Self::empty(coverage) })
     }
 
     /// Whether a request in this context may be a retry of one with the `stored` context.
@@ -148,14 +166,16 @@ impl Context {
         let differs = |label: &&Label| match both.map(|it| it.entries.get(*label)) {
             [Some(&IGNORED), _] | [_, Some(&IGNORED)] => false,
             [Some(own), Some(first)] => own != first,
-            // A request may reach a node by its address, and a JWT's tenant has other callers too.
-            _ if matches!(label.0, Part::Host | Part::Subject) => false,
+            // A request may reach a node by its address, a JWT's tenant has other callers too, and
+            // `from` may have changed.
+            _ if matches!(label.0, Part::Host | Part::Subject | Part::ListedCookie) => false,
             [_, first] => first.is_some() || !stored.is_partial,
         };
 
         let labels = BTreeSet::from_iter(both.iter().flat_map(|it| it.entries.keys()));
-        let is_compared = |(part, _): &&Label| {
-            part.coverage() <= coverage && !(part.is_cookie() && ignores_cookies)
+        let is_compared = |label: &&Label| {
+            let is_ignored = self.ours.contains(label) || (label.0.is_cookie() && ignores_cookies);
+            label.0.coverage() <= coverage && !is_ignored
         };
         labels.into_iter().filter(is_compared).filter(differs).cloned().collect()
     }

@@ -59,11 +59,6 @@ retention = \"24h\"
 # on_unknown = \"expire\"
 ";
 
-const ANONYMOUS: &str = "\
-# DECIDE: a request with a key but no credential gets 401. If the API has no authentication, set:
-# tenant = \"app\"
-";
-
 const MONEY: &str = "
 # DECIDE: give the routes that move money their own [[operation]], with money = true.
 # Moving a route to another list keeps its keys.
@@ -180,9 +175,6 @@ impl Api {
         if !self.security.accounts.is_empty() {
             text += &comment("DECIDE: keep these headers only if they select an account.");
             text += &format!("scope_by = {}\n", list(&self.security.accounts));
-        }
-        if !self.marks_private_routes() {
-            text += ANONYMOUS;
         }
         text
     }

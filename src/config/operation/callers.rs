@@ -22,6 +22,8 @@ pub(crate) struct Callers {
     pub(crate) ignores_credentials: bool,
     /// Whether `isolate = "tenant"` is explicit, which makes named callers share keys too.
     pub(crate) shares_keys: bool,
+    /// Whether `isolate` is `"credential"`.
+    pub(crate) isolates: bool,
     /// Whether a request must authenticate despite `tenant`, because of how it spells its path.
     pub(crate) needs_credential: bool,
 }
@@ -47,6 +49,7 @@ impl Callers {
         Self {
             ignores_credentials: tenant.is_some() && section.is_text("profile", WEBHOOK),
             shares_keys: section.is_text("isolate", "tenant"),
+            isolates: section.is_text("isolate", "credential"),
             needs_credential: false,
             tenant,
         }

@@ -248,3 +248,29 @@ async fn record_from_before_the_upgrade_replays_in_any_context() {
     served.backend.set_feature_version(18);
     expect(&served, &[(&format!("{ALICE}\r\nx-workspace: b"), REPLAYED)]).await;
 }
+
+#[tokio::test]
+async fn anonymous_request_is_refused_where_its_retry_with_a_jwt_would_have_other_keys() {
+    let issuer = Stub::always(key_set("k")).await;
+    let user = token("alice", u64::MAX);
+    for (tenant, setting, outcomes) in [
+        ("fixed", "", [EXECUTED, REUSED]),
+        ("fixed", "isolate = 'credential'", [UNAUTHENTICATED, EXECUTED]),
+        ("app", "", [UNAUTHENTICATED, EXECUTED]),
+    ] {
+        let rotating = rotating_by_cookie().replace("app", tenant);
+        let (served, _api) =
+            start(&format!("{}{rotating}[defaults]\n{setting}", jwt(&issuer))).await;
+        expect(&served, &[("x-door: 1", outcomes[0]), (&user, outcomes[1])]).await;
+    }
+}
+
+#[tokio::test]
+async fn retry_is_replayed_after_the_policy_has_begun_to_read_one_of_its_headers() {
+    let (first, api) = start(TRUSTED).await;
+    let naming = TRUSTED.replace("secret_header", "caller_header = 'X-User'\nsecret_header");
+    let second = Served::requesting(first.backend.clone(), api.address, &naming).await;
+    let headers = "x-tenant: a\r\nx-gateway-secret: hello\r\nx-user: alice";
+    expect(&first, &[(headers, EXECUTED)]).await;
+    expect(&second, &[(headers, REPLAYED)]).await;
+}

@@ -24,9 +24,11 @@ const APIS: &[(&str, &str, &str)] = &[
     ("Google Cloud", "X-Goog-Api-Key X-Goog-IAP-JWT-Assertion", "X-Goog-User-Project"),
     ("Grafana", "", "X-Grafana-Org-Id X-Scope-OrgID X-WEBAUTH-USER"),
     ("Hasura", "X-Hasura-Admin-Secret", "X-Hasura-Role X-Hasura-User-Id"),
+    ("Kong", "", "X-Consumer-ID X-Consumer-Username"),
     ("Kubernetes", "", "Impersonate-User Impersonate-Group"),
     ("Magento", "", "Store"),
     ("Metabase", "X-Metabase-Session", ""),
+    ("nginx", "X-SSL-Client-Cert", ""),
     ("OAuth2 Proxy", "X-Forwarded-Access-Token", "X-Forwarded-User X-Auth-Request-Email"),
     ("OpenAI", "Authorization", "OpenAI-Organization OpenAI-Project"),
     ("OpenStack", "X-Auth-Token", "X-Project-Id"),
@@ -97,7 +99,8 @@ fn session_cookies_are_told_from_those_of_other_products() {
     }
 
     let others = "_hjSession_1 _hjSessionUser_1 _ga ajs_user_id __stripe_sid intercom-session-a \
-        ai_session csrftoken XSRF-TOKEN authjs.csrf-token AWSALB aws-waf-token theme sidebar";
+        ai_session csrftoken XSRF-TOKEN authjs.csrf-token AWSALB aws-waf-token theme sidebar \
+        analytics_session_id.last_access s_sess __Secure-next-auth.callback-url";
     for name in others.split_whitespace() {
         assert!(!is_session_cookie(name), "{name}");
     }

@@ -15,6 +15,7 @@ use protocol::internal::RequestDigest;
 
 use super::{Site, Subject, Symptom, callers, headers, ledger, secrets};
 use crate::config::operation::SNAPSHOT_MAX;
+use crate::config::policy::reserved::ABSENT_CREDENTIAL;
 use crate::config::process::REQUEST_BODY_MAX;
 use crate::config::{
     OperationSettings, Policy, ReplayMode, RouteMatch, STORED_BODY_MAX, parse_unlisted,
@@ -38,6 +39,8 @@ pub(crate) struct Advisor {
     service: Option<String>,
     method: Method,
     target: Uri,
+    /// Whether the request may come from a client without a credential.
+    may_be_anonymous: bool,
 }
 
 impl Advisor {
@@ -62,7 +65,13 @@ impl Advisor {
             service: route.service.map(str::to_owned),
             method,
             target,
+            may_be_anonymous: route.settings.callers.anonymous_tenant().is_some(),
         }
+    }
+
+    /// Notes the name of the caller's credential.
+    pub(crate) fn of_caller(self, credential: &str) -> Self {
+        Self { may_be_anonymous: self.may_be_anonymous || credential == ABSENT_CREDENTIAL, ..self }
     }
 
     fn site(&self) -> Site {
@@ -160,7 +169,7 @@ impl Advisor {
     /// The response is stored, and this is its whole body.
     pub(crate) fn stored_body(&self, head: &response::Parts, body: &[u8]) {
         // Logins are routes for guests, and an error issues nothing.
-        let may_issue_credential = self.settings.callers.anonymous_tenant().is_some()
+        let may_issue_credential = self.may_be_anonymous
             && head.status.as_u16() < 400
             && (1..=self.settings.max_snapshot.as_u64()).contains(&(body.len() as u64));
         if may_issue_credential

@@ -121,7 +121,8 @@ pub(super) fn lost_cookie(subject: Subject<'_>, status: u16, seen: Evidence<'_>)
 /// A response for a guest was stored, and seems to hold a credential.
 pub(super) fn stored(subject: Subject<'_>) -> Option<Entry> {
     // The symptom may be older than the policy.
-    let has_guests = subject.settings.callers.anonymous_tenant().is_some();
+    let has_guests = subject.settings.callers.anonymous_tenant().is_some()
+        || subject.policy.auth_options.rotation() == Some(Rotation::Rotating);
     (has_guests && !subject.keeps_no_body()).then(|| Entry {
         symptom:
             "This route admits anonymous clients, and has stored a response with Cache-Control: \

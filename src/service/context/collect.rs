@@ -79,7 +79,8 @@ impl Collector<'_> {
 
         let compares_host = !settings.ignored.contains(&Ignored::Host);
         let host = compares_host.then(|| hosts::compared(headers, self.store)).flatten();
-        let mut values = self.values(headers, coverage);
+        let mut context = Context::empty(coverage);
+        let mut values = self.values(headers, &mut context);
         if let Some(host) = &host {
             let region = hosts::own_region(self.store);
             values.insert((Part::Host, region.as_bytes()), vec![host.as_bytes()]);
@@ -90,7 +91,8 @@ impl Collector<'_> {
 
         let has_secret = values.keys().any(|(part, _)| part.coverage() > Coverage::Accounts);
         let key = if has_secret { Some(self.store.credential_key().await?) } else { None };
-        Ok(Some(self.hashed(values, coverage, key)))
+        self.add_hashes(&mut context, values, key);
+        Ok(Some(context))
     }
 
     /// It depends on the record's caller, whom a previous key scheme may have identified.
@@ -118,19 +120,32 @@ impl Collector<'_> {
         (!self.route.settings.callers.shares_keys && !has_own_keys()).then_some(subject)
     }
 
-    fn values<'h>(&'h self, headers: &'h HeaderMap, coverage: Coverage) -> Values<'h> {
+    /// Also tells `context` which headers are oncegate's own.
+    fn values<'h>(&'h self, headers: &'h HeaderMap, context: &mut Context) -> Values<'h> {
+        let coverage = context.coverage;
         let mut values = Values::new();
         for name in headers.keys() {
             let Some(part) = header_part(name.as_str(), coverage) else { continue };
-            if !self.is_ours(name, headers) {
-                // A proxy may join the lines of a header.
-                let lines = headers.get_all(name).into_iter();
-                let elements = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
-                let elements = Vec::from_iter(elements.map(<[u8]>::trim_ascii));
-                // As in `scope_by`, an empty value selects no account.
-                if part != Part::Account || elements != [b""] {
-                    values.insert((part, name.as_ref()), elements);
-                }
+            if self.is_api_key(name, headers) {
+                continue;
+            }
+            let is_key = self.route.settings.key_headers().any(|it| it == name);
+            if is_key || is_of_proxy(self.policy, name) {
+                context.ours.insert(label(part, name.as_ref()));
+                continue;
+            }
+            if self.was_ours(name) {
+                values.insert((part, name.as_ref()), Vec::new());
+                continue;
+            }
+
+            // A proxy may join the lines of a header.
+            let lines = headers.get_all(name).into_iter();
+            let elements = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+            let elements = Vec::from_iter(elements.map(<[u8]>::trim_ascii));
+            // As in `scope_by`, an empty value selects no account.
+            if part != Part::Account || elements != [b""] {
+                values.insert((part, name.as_ref()), elements);
             }
         }
         for (name, pair) in cookies(headers).take_while(|_| coverage > Coverage::Accounts) {
@@ -160,23 +175,21 @@ impl Collector<'_> {
         values
     }
 
-    /// Whether oncegate itself reads the header, and allows it to change: a key may come in another
-    /// header, and API keys and the secret of a proxy are rotated.
-    fn is_ours(&self, name: &HeaderName, headers: &HeaderMap) -> bool {
-        let is_api_key = || {
-            let header = match headers.contains_key(AUTHORIZATION) {
-                true => &AUTHORIZATION,
-                false => self.policy.auth_options.api_key_header(),
-            };
-            let credential = &*self.record.identity.credential;
-            name == header && self.is_verified() && credential != TRUSTED_CREDENTIAL
+    /// Whether the header holds the caller's listed API key, which a rotation may replace.
+    fn is_api_key(&self, name: &HeaderName, headers: &HeaderMap) -> bool {
+        let header = match headers.contains_key(AUTHORIZATION) {
+            true => &AUTHORIZATION,
+            false => self.policy.auth_options.api_key_header(),
         };
-        let is_of_proxy = |policy: &Policy| {
-            policy.auth.headers().chain(&policy.auth_options.trusted_caller).any(|it| it == name)
-        };
-        self.route.settings.headers.contains(name)
-            || is_api_key()
-            || self.policy.with_former().any(is_of_proxy)
+        let credential = &*self.record.identity.credential;
+        name == header && self.is_verified() && credential != TRUSTED_CREDENTIAL
+    }
+
+    /// Whether a previous key scheme has read the header, so that its records lack it.
+    fn was_ours(&self, name: &HeaderName) -> bool {
+        self.policy.with_former().skip(1).any(|policy| {
+            is_of_proxy(policy, name) || policy.with_unlisted().any(|it| it.headers.contains(name))
+        })
     }
 
     /// Whether the caller's name or fingerprint covers this piece of a listed cookie, if that is in
@@ -202,23 +215,20 @@ impl Collector<'_> {
         };
 
         let text = String::from_utf8_lossy(name);
-        if is_session_cookie(&text) || is_listed() {
+        if is_session_cookie(&text) {
             return Some(Part::SessionCookie);
+        }
+        if is_listed() {
+            return Some(Part::ListedCookie);
         }
         (coverage == Coverage::Everything && !is_transit_cookie(&text)).then_some(Part::OtherCookie)
     }
 
     /// A password can be guessed from its hash, so `key` protects what may be a credential. The
     /// record's name keeps the hashes of one caller from being linked.
-    fn hashed(&self, values: Values<'_>, coverage: Coverage, key: Option<[u8; 32]>) -> Context {
-        let mut context = Context {
-            coverage,
-            is_partial: false,
-            entries: BTreeMap::new(),
-            names: BTreeMap::new(),
-        };
+    fn add_hashes(&self, context: &mut Context, values: Values<'_>, key: Option<[u8; 32]>) {
         if values.is_empty() {
-            return context;
+            return;
         }
         let key = key.map(|key| hmac::Key::new(HMAC_SHA256, &key));
         let salt = self.record.name.with_home(None);
@@ -250,8 +260,12 @@ impl Collector<'_> {
         if !rest.is_empty() {
             context.entries.insert((Part::Rest, Vec::new()), digest_of([rest.as_flattened()]));
         }
-        context
     }
+}
+
+/// Whether a trusted proxy sets the header. It names a record, or holds a secret that is rotated.
+fn is_of_proxy(policy: &Policy, name: &HeaderName) -> bool {
+    policy.auth.headers().chain(&policy.auth_options.trusted_caller).any(|it| it == name)
 }
 
 fn header_part(name: &str, coverage: Coverage) -> Option<Part> {

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use http::header::HOST;
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::config::policy::services::{canonical_host, without_port};
 use crate::service::backend::Store;
@@ -14,7 +14,11 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 /// The host that the client has asked for, if a retry must ask for it too. A proxy that replaces
 /// `Host`, perhaps with the name of a replica, keeps the client's in `X-Forwarded-Host`.
 pub(super) fn compared(headers: &HeaderMap, store: &Store) -> Option<String> {
-    let line = headers.get(FORWARDED_HOST).or(headers.get(HOST))?;
+    let mut lines = [FORWARDED_HOST, HOST].into_iter().filter_map(|name| headers.get(name));
+    lines.find_map(|line| name_in(line, store))
+}
+
+fn name_in(line: &HeaderValue, store: &Store) -> Option<String> {
     let host = without_port(line.to_str().ok()?.split(',').next()?.trim());
 
     let is_address = host.starts_with('[') || host.parse::<IpAddr>().is_ok();
@@ -40,12 +44,19 @@ fn has_one_region(store: &Store) -> bool {
     regions.next().is_none_or(|first| regions.all(|region| region == first))
 }
 
-/// Whether `host` is the name of this machine or of a node, in full or without its search domain.
+/// Whether `host` is the name of this machine or of a node, with or without its domain.
 fn is_of_node(host: &str, store: &Store) -> bool {
     let addresses = store.addresses();
+    // A lone machine may be called `api`, and serve that name in the domain of each tenant.
+    let may_add_domain = addresses.len() > 1;
     let names = addresses.values().filter_map(|address| address.host_name());
-    names.chain([machine_name()]).any(|name| {
-        let start = name.get(..host.len()).filter(|start| start.eq_ignore_ascii_case(host));
-        start.is_some() && matches!(name.as_bytes().get(host.len()), None | Some(b'.'))
-    })
+    names
+        .chain([machine_name()])
+        .any(|name| abbreviates(host, name) || (may_add_domain && abbreviates(name, host)))
+}
+
+/// Whether `short` is `name`, or its first labels.
+fn abbreviates(short: &str, name: &str) -> bool {
+    let start = name.get(..short.len()).filter(|start| start.eq_ignore_ascii_case(short));
+    start.is_some() && matches!(name.as_bytes().get(short.len()), None | Some(b'.'))
 }

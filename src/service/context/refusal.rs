@@ -33,8 +33,10 @@ impl Context {
              request may have been executed; check its outcome before using a new key. In the \
              idempotency policy, {remedy}"
         );
-        let is_credential =
-            matches!(first.0, Part::Subject | Part::Credential | Part::SessionCookie);
+        let is_credential = matches!(
+            first.0,
+            Part::Subject | Part::Credential | Part::SessionCookie | Part::ListedCookie
+        );
         let cause = if is_credential { OTHER_CREDENTIAL } else { OTHER_CONTEXT };
         let names = differences.iter().filter_map(|label| self.setting_name(label));
         let problem = Problem::new(Code::KeyReused, detail).caused_by(cause).may_have_executed();
@@ -51,7 +53,7 @@ impl Context {
                 Some(format!("header:{}", in_table()?))
             }
             Part::OtherHeader => Some(format!("header:{}", self.names.get(label)?)),
-            Part::SessionCookie | Part::OtherCookie => {
+            Part::SessionCookie | Part::OtherCookie | Part::ListedCookie => {
                 Some(format!("cookie:{}", self.names.get(label)?.escape_default()))
             }
             Part::AllCookies | Part::Rest => None,
@@ -76,7 +78,11 @@ impl Context {
             Part::Account | Part::OtherHeader | Part::Rest => {
                 format!("scope_by = [\"{name}\"], or \"from\" if it is a credential,")
             }
-            Part::Credential | Part::SessionCookie | Part::OtherCookie | Part::AllCookies => {
+            Part::Credential
+            | Part::SessionCookie
+            | Part::OtherCookie
+            | Part::ListedCookie
+            | Part::AllCookies => {
                 format!("from = [\"{name}\"] with [auth.forward] or credentials = \"stable\"")
             }
         };

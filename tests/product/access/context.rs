@@ -90,7 +90,7 @@ fn import_is_compared_only_in_the_headers_that_it_has() {
         let credential = &operate(&cluster, "credential", &named).await.json()["credential"];
 
         for (path, headers, other_account) in
-            [("/bare", json!({}), 201), ("/known", json!({ "x-workspace": "a" }), 422)]
+            [("/bare", json!([]), 201), ("/known", json!([["x-workspace", "a"]]), 422)]
         {
             let import = json!({
                 "tenant": "app", "operation": format!("POST {path}"), "key": "k",

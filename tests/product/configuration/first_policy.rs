@@ -46,6 +46,11 @@ fn first_policy(more: &str) -> String {
     [payments, defaults, more.trim_start_matches("[defaults]")].concat()
 }
 
+/// An API key of the policy, beside which an unlisted one gets 401.
+fn listed_api_key() -> String {
+    crate::support::policy::policy(&["app"], "")
+}
+
 fn with_admin(policy: &str) -> String {
     admin("ops", "operator") + policy
 }

@@ -172,7 +172,8 @@ fn only_a_key_that_clients_must_send_is_required() {
 #[test]
 fn parameter_that_may_be_a_credential_is_only_suggested() {
     for (place, name, is_suggested) in [
-        ("header", "x-fapi-auth-date", true),
+        ("header", "x-session-token", true),
+        ("header", "x-fapi-auth-date", false),
         ("header", "api-key", false),
         ("cookie", "_ga_X1", false),
         ("cookie", "_gateway", true),

@@ -142,12 +142,12 @@ fn dev_passes_django_credentials_through_without_configuration() {
             command
         })
         .await;
-        assert_order(dev.address, ALICE, "alice", 1).await;
-        assert_order(dev.address, BOB, "bob", 2).await;
         let session = Session::login(dev.address, "bob").await;
-        assert_order(dev.address, &session.headers(), "bob", 3).await;
+        assert_order(dev.address, &session.headers(), "bob", 1).await;
         dev.restart().await;
-        assert_order(dev.address, ALICE, "alice", 1).await;
-        assert_order(dev.address, &session.headers(), "bob", 3).await;
+        assert_order(dev.address, &session.headers(), "bob", 1).await;
+        for other in [ALICE, BOB] {
+            assert_eq!(post(dev.address, "/orders", other).await.code(), "key-reused");
+        }
     });
 }

@@ -10,6 +10,7 @@ use protocol::record::{OnUnknown, Retention};
 use serde::Serialize;
 
 use crate::cli::output::wrap;
+use crate::config::policy::reserved::{ABSENT_CREDENTIAL, JWT_PREFIX};
 use crate::config::{
     CallerKind, FALLBACK_KEY_HEADER, KeyScope, OperationSettings, Policy, ReplayMode, duration_text,
 };
@@ -227,6 +228,11 @@ fn sharing(run: &DryRun<'_>) -> String {
         (CallerKind::Anonymous, _) => {
             "Any anonymous caller who sends the same key and request gets the response.".to_owned()
         }
+        _ if credential == ABSENT_CREDENTIAL => format!(
+            "Only a request with the same headers and cookies gets the response. Another gets {} \
+             for the same key.",
+            error(route.settings, Problem::reused(Vec::new()))
+        ),
         _ if route.binding(credential).is_some() => format!(
             "Only this credential gets the response. Another or a refreshed one gets {} for the \
              same key.",
@@ -237,6 +243,12 @@ fn sharing(run: &DryRun<'_>) -> String {
             credentials = \"rotating\" prevents that."
             .to_owned(),
         (_, Some(_)) => "This caller has its own keys, which nobody else shares.".to_owned(),
+        (_, None) if credential.starts_with(JWT_PREFIX) && !route.settings.callers.shares_keys => {
+            format!(
+                "The tenant's callers share keys. Another subject gets {} for the same key.",
+                error(route.settings, Problem::reused(Vec::new()))
+            )
+        }
         (_, None) => {
             "The tenant's callers share keys, and can replay each other's responses.".to_owned()
         }

@@ -124,7 +124,7 @@ async fn listed(cluster: &Cluster) -> Vec<Value> {
 /// Sends the same requests through a node and a standalone gateway.
 async fn advised_cluster(api: &Upstream, defaults: &str) -> (Cluster, Gateway) {
     let limit = "max_request_body = '4KiB'\n";
-    let policy = with_admin(&first_policy(&[defaults, LISTED, UNFIT].concat()));
+    let policy = with_admin(&first_policy(&[defaults, LISTED, UNFIT, &listed_api_key()].concat()));
     let setup = Setup { gateway: limit.into(), ..Setup::single(policy, api.address) };
     let cluster = setup.start().await;
     let other = Gateway::start_with(&cluster, api, "other", limit).await;

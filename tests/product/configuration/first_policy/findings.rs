@@ -58,18 +58,19 @@ fn each_variant_that_a_shared_id_harms_is_found_and_cured() {
         ("Authorization: test", "used", LOST, rotating),
         ("Authorization: service", "used", LOST, rotating),
         ("Authorization: read-only", "used", "got another caller's response", rotating),
-        ("Sudo: bob", "used", LOST, "scope_by = [\"header:sudo\"]"),
+        ("X-Branch: b", "used", LOST, "scope_by = [\"header:x-branch\"]"),
         ("X-HTTP-Method-Override: PUT", "used", LOST, "headers = [\"x-http-method-override\"]"),
         ("Authorization: pay-only", "new", HINDERED, rotating),
         ("Authorization: stale", "new", "refused", rotating),
         ("Authorization:\nCookie: sessionid=user", "used", LOST, rotating),
     ];
-    let mut arguments = vec![AS_LIVE, "-HX-Workspace: 1", "-HAccept: */*", "-HX-Request-Id: 1"];
+    let mut arguments =
+        vec![AS_LIVE, "-HX-Desk: 1", "-HX-Workspace: 1", "-HAccept: */*", "-HX-Request-Id: 1"];
     arguments.extend(rows.iter().flat_map(|(variant, ..)| ["--variant", variant]));
 
     run(async {
         let api = Api::start().await.address;
-        let cured = first_policy(taught("header:Sudo"));
+        let cured = first_policy(taught("header:X-Branch"));
         let (before, after) = tokio::join!(
             verify(api, BY_ID, "/a", &arguments),
             verify(api, &cured, "/a", &arguments)
@@ -81,10 +82,7 @@ fn each_variant_that_a_shared_id_harms_is_found_and_cured() {
             assert!(found["cure"].as_str().unwrap().contains(cure), "{found:#}");
         }
         assert_eq!(line(&before, "renewed session", HINDERED)["warning"], true);
-        assert_eq!(
-            line(&before, "headers outside the policy", "not checked")["detail"],
-            "x-workspace"
-        );
+        assert_eq!(line(&before, "headers outside the policy", "not checked")["detail"], "x-desk");
         assert_no_finding(&after);
         assert_eq!(line(&after, COOKIES, "not checked")["detail"], "sessionid");
         assert_eq!(after["untested"][0]["how"], "add --count");
@@ -131,7 +129,7 @@ fn misnamed_session_cookie_on_a_route_for_guests_is_listed() {
     run(async {
         let api = Api::start().await.address;
         let policy = first_policy(taught("/v1/signup"));
-        let report = verify(api, &policy, "/v1/signup", &["-HCookie: sid=1"]).await;
+        let report = verify(api, &policy, "/v1/signup", &["-HCookie: badge=1"]).await;
         assert_eq!(line(&report, "headers outside the policy", "not checked")["detail"], "cookie");
     });
 }

@@ -27,7 +27,7 @@ async fn work(cluster: &Cluster, operation: &str, key: &str) -> u16 {
 #[test]
 fn job_gets_keys_of_its_own_and_requests_keep_theirs() {
     run(async {
-        let text = first_policy("") + &policy(&["a"], "");
+        let text = first_policy("") + &policy(&["a"], "").replace("\"gateway\", ", "");
         let (_api, cluster) = start(&text).await;
         let admin = Admin("ops", cluster.api(0));
         admin.features_active().await;

@@ -88,7 +88,7 @@ fn failures_stand_out_even_if_the_retry_reaches_another_gateway() {
         let api = Upstream::start().await;
         api.on("/basket", |_, _| reply(200, &[("set-cookie", "basket=hunter2")], "{}"));
         api.on("/uploads", |_, _| reply(201, &[("upload-url", "hunter2")], "{}"));
-        let cluster = cluster_for(&api, &first_policy(OPERATIONS)).await;
+        let cluster = cluster_for(&api, &(first_policy(OPERATIONS) + &listed_api_key())).await;
         let other = Gateway::start_with(&cluster, &api, "other", "").await;
         let gateways = [cluster.gateway(0), other.listen];
 
