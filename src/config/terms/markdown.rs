@@ -10,8 +10,9 @@ const UNLISTED: &str = "Every route that this page does not name";
 
 /// The one `key-reused` after which a new key may repeat the request.
 const OTHER_CREDENTIAL: &str = "\nSend a retry with the same token or session cookie as its first \
-    request. With a different one, it\nmay get `key-reused` with the cause `other-credential`. \
-    **The request may then have run,** so look up its\nresult before you use a new key.\n";
+    request, and to the same account.\nOtherwise it may get `key-reused` with the cause \
+    `other-credential` or `other-context`.\n**The request may then have run,** so look up its \
+    result before you use a new key.\n";
 
 /// Routes that have the same terms.
 struct Group {

@@ -68,28 +68,32 @@ impl Context {
             None => (format!("a {kind}"), format!("{kind}:NAME")),
         };
 
-        let own_keys = match label.0 {
+        let scope_by = format!("scope_by = [\"{name}\"] gives such a request keys of its own");
+        let ignore = format!("fingerprint.ignore = [\"{name}\"] accepts it as a retry");
+        let remedy = match label.0 {
             Part::Subject => {
                 let remedy = "isolate = \"credential\" gives each user keys of their own, and \
                               isolate = \"tenant\" lets users share their responses";
                 return ("the subject of its token".to_owned(), remedy.to_owned());
             }
-            Part::Host | Part::DryRun => format!("scope_by = [\"{name}\"]"),
-            Part::Account | Part::OtherHeader | Part::Rest => {
-                format!("scope_by = [\"{name}\"], or \"from\" if it is a credential,")
-            }
-            Part::Credential
-            | Part::SessionCookie
-            | Part::OtherCookie
-            | Part::ListedCookie
-            | Part::AllCookies => {
-                format!("from = [\"{name}\"] with [auth.forward] or credentials = \"stable\"")
+            Part::DryRun => scope_by,
+            Part::Host => format!("if the host selects an account, {scope_by}; if not, {ignore}"),
+            Part::Account | Part::OtherHeader | Part::Rest => format!(
+                "if the header selects an account, {scope_by}; if it is a credential, list it in \
+                 \"from\"; if it changes nothing, {ignore}"
+            ),
+            Part::Credential => format!(
+                "if the header identifies a caller, \"{name}\" in \"from\" gives such a request \
+                 keys of its own, under [auth.forward] or, if no caller ever refreshes it, \
+                 credentials = \"stable\"; if it identifies nobody, {ignore}"
+            ),
+            Part::SessionCookie | Part::OtherCookie | Part::ListedCookie | Part::AllCookies => {
+                format!(
+                    "if the cookie identifies a caller, \"{name}\" in \"from\" of [auth.forward] \
+                     gives such a request keys of its own; if it identifies nobody, {ignore}"
+                )
             }
         };
-        let remedy = format!(
-            "{own_keys} gives such a request keys of its own, and fingerprint.ignore = \
-             [\"{name}\"] accepts it as a retry"
-        );
         (difference, remedy)
     }
 }
