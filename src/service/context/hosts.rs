@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use http::header::HOST;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName};
 
 use crate::config::policy::services::{canonical_host, without_port};
 use crate::service::backend::Store;
@@ -14,11 +14,7 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 /// The host that the client has asked for, if a retry must ask for it too. A proxy that replaces
 /// `Host`, perhaps with the name of a replica, keeps the client's in `X-Forwarded-Host`.
 pub(super) fn compared(headers: &HeaderMap, store: &Store) -> Option<String> {
-    let mut lines = [FORWARDED_HOST, HOST].into_iter().filter_map(|name| headers.get(name));
-    lines.find_map(|line| name_in(line, store))
-}
-
-fn name_in(line: &HeaderValue, store: &Store) -> Option<String> {
+    let line = headers.get(FORWARDED_HOST).or(headers.get(HOST))?;
     let host = without_port(line.to_str().ok()?.split(',').next()?.trim());
 
     let is_address = host.starts_with('[') || host.parse::<IpAddr>().is_ok();

@@ -173,7 +173,7 @@ fn follower_that_crashes_is_blocked_and_can_be_resolved() {
 fn follower_is_replayed_after_its_redirect_has_expired() {
     run(async {
         let short = "[[operation]]\nmatch = 'POST /pay'\nretention = '3s'\nshort_retention = true\n\
-            lease = '2s'\nretry_budget = { attempts = 1, max_backoff = '500ms' }";
+            lease = '2s'\nretry_budget = { attempts = 1, max_backoff = '500ms' }\n";
         let (cluster, api) = start(&format!("{ACCOUNT}{short}")).await;
         redirect(&api, "/pay", "/receipt");
         let post = async |path| Order::new("k").path(path).post(cluster.gateway(0)).await;

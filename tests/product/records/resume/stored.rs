@@ -254,7 +254,8 @@ fn revoked_key_and_another_service_stop_it() {
 #[test]
 fn expired_token_is_replaced_only_by_its_subject_unless_the_operation_opts_in() {
     run(async {
-        let (cluster, upstream) = failing(&format!("{STORED}{JWT}")).await;
+        let sharing = format!("{STORED}isolate = 'tenant'\n");
+        let (cluster, upstream) = failing(&format!("{sharing}{JWT}")).await;
         // Tokens are accepted for 30 seconds beyond their expiry.
         let post = async |key, subject: &str, seconds: u64| {
             let expiry = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + seconds - 30;
@@ -276,7 +277,7 @@ fn expired_token_is_replaced_only_by_its_subject_unless_the_operation_opts_in() 
         script(&upstream, SUCCEEDS);
         completed(&cluster, "own").await;
         assert_ne!(found(&cluster, "shared").await["state"], "completed");
-        apply(&cluster, &rules(&format!("{STORED}resume_auth = 'first_attempt'\n{JWT}"))).await;
+        apply(&cluster, &rules(&format!("{sharing}resume_auth = 'first_attempt'\n{JWT}"))).await;
         completed(&cluster, "shared").await;
     });
 }
