@@ -174,7 +174,7 @@ fn open_tenant_replaces_its_api_key_although_from_has_gained_a_cookie_since_the_
 
 #[test]
 fn long_tokens_of_a_closed_tenant_do_not_move_when_passthrough_comes_or_goes() {
-    for (had_passthrough, opened) in [(true, "users"), (false, "shop")] {
+    for had_passthrough in [true, false] {
         run(async {
             let upstream = Upstream::start().await;
             let keys = tempfile::NamedTempFile::new().unwrap();
@@ -203,7 +203,7 @@ fn long_tokens_of_a_closed_tenant_do_not_move_when_passthrough_comes_or_goes() {
             let old = rules(had_passthrough);
             let (cluster, _) = restored_after([old.clone(), old], &upstream, lose).await;
 
-            open(&cluster, opened).await;
+            open(&cluster, "shop").await;
             let changed = rules(!had_passthrough);
             assert_refused(&cluster, &upstream, &changed, async || pay(&cluster).await).await;
         });
