@@ -292,7 +292,7 @@ fn refreshed_token_and_unlisted_route_are_reported() {
 }
 
 #[test]
-fn jwt_users_who_share_keys_lose_a_request() {
+fn jwt_users_lose_no_request_with_or_without_keys_of_their_own() {
     let auth = "[auth.jwt]\nissuer = 'i'\naudience = 'a'\njwks_file = 'jwks.json'\ntenant = 't'\n";
     let key = Key::ec();
     let [first, refreshed, other] = [("ann", 1), ("ann", 2), ("bob", 3)].map(|(user, n)| {
@@ -300,13 +300,13 @@ fn jwt_users_who_share_keys_lose_a_request() {
         format!("Authorization: Bearer {}", key.sign(Some("k"), &claims))
     });
     run(async {
-        for (isolate, verdict) in [("", "lost an effect"), ("isolate = 'credential'", "ran once")] {
+        for isolate in ["", "isolate = 'credential'"] {
             let shop = Shop::start(&[auth, PAY, isolate]).await;
             fs::write(shop.file("jwks.json"), json!({"keys": [key.jwk("k")]}).to_string()).unwrap();
             let arguments = ["-H", &first, "--refreshed", &refreshed, "--second-caller", &other];
             let report = shop.verify(&arguments).await;
-            report.passed(!isolate.is_empty()).has("refreshed credential", "ran once", "");
-            report.has("second caller", verdict, "");
+            report.passed(true).has("refreshed credential", "ran once", "");
+            report.has("second caller", "ran once", "");
             shop.verify(&[]).await.stopped("unauthenticated");
         }
     });

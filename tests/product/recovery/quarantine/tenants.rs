@@ -204,8 +204,9 @@ fn long_tokens_of_a_closed_tenant_do_not_move_when_passthrough_comes_or_goes() {
             let (cluster, _) = restored_after([old.clone(), old], &upstream, lose).await;
 
             open(&cluster, "shop").await;
-            let changed = rules(!had_passthrough);
-            assert_refused(&cluster, &upstream, &changed, async || pay(&cluster).await).await;
+            cluster.apply(0, &rules(!had_passthrough), false).await;
+            let response = pay(&cluster).await;
+            assert_eq!(upstream.ledger().len(), 1, "{response:?}");
         });
     }
 }
