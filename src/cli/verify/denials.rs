@@ -12,7 +12,8 @@ impl Baseline {
     pub(super) fn judge_denial(&self, mut line: Line, trace: &Trace) -> Line {
         if self.is_released_after_effect(trace) {
             let verdict = if self.is_repeated(trace) { Verdict::Twice } else { Verdict::Lost };
-            let (status, effects) = (trace.first().status, counts::text(&trace.at_crash));
+            let status = trace.first().status;
+            let effects = counts::text(&trace.at_crash);
             let detail = format!("{status} released the key after {effects}");
             return Line::new(verdict).detail(detail).fail(advice::PASSED_ON);
         }

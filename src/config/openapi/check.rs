@@ -47,7 +47,8 @@ pub(crate) fn check(apis: &[Api], file: &Path, text: &str, policy: &Policy) -> V
 
 /// Points out a possible key, unless the policy has decided where the endpoint's key is.
 fn unread_suggestion(policy: &Policy, endpoint: &Endpoint) -> Option<String> {
-    let (route, sources) = (endpoint.routes().next()?, &endpoint.key.suggestions);
+    let route = endpoint.routes().next()?;
+    let sources = &endpoint.key.suggestions;
     let (first, settings) = (sources.first()?, operation(policy, route, &endpoint.host).settings);
     let mut headers = sources.iter().filter_map(|it| it.strip_prefix("header:"));
     let is_decided = settings.required

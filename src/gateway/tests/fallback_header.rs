@@ -50,7 +50,8 @@ async fn it_is_not_read_where_the_headers_are_named() {
 
 #[tokio::test]
 async fn it_does_not_rename_a_key_in_the_body() {
-    let (body, other) = (r#"{"id":"b"}"#, "x-idempotency-key: not, valid");
+    let body = r#"{"id":"b"}"#;
+    let other = "x-idempotency-key: not, valid";
     for settings in ["key_from = ['json:/id']", "natural_key = ['/id']"] {
         let steps = [("x-other: 1", body, EXECUTED), (X, body, REPLAYED), (other, body, REPLAYED)];
         expect(settings, &steps).await;
