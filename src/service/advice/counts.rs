@@ -79,12 +79,6 @@ pub(crate) struct StatusCounts {
     pub(crate) stored: u64,
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) replayed: u64,
-    /// Equal to `stored`, except that earlier releases leave out a stored `Fly-Replay`.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub(super) ordinary: u64,
-    /// Equal to `stored`. A node of 0.10.0 offers a `store` rule while this or `ordinary` is zero.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub(super) bodiless: u64,
     /// Those that set a cookie which their client is likely to need.
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) with_new_cookie: u64,
@@ -190,8 +184,8 @@ impl Counts {
 
     /// The status with which the route most often succeeds.
     pub(crate) fn usual_status(&self) -> Option<u16> {
-        let successes = self.statuses.range(..400).filter(|(_, counts)| counts.ordinary > 0);
-        successes.max_by_key(|(_, counts)| counts.ordinary).map(|(status, _)| *status)
+        let successes = self.statuses.range(..400).filter(|(_, counts)| counts.stored > 0);
+        successes.max_by_key(|(_, counts)| counts.stored).map(|(status, _)| *status)
     }
 }
 
@@ -207,8 +201,6 @@ impl StatusCounts {
     fn add(&mut self, other: &Self) {
         add(&mut self.stored, other.stored);
         add(&mut self.replayed, other.replayed);
-        add(&mut self.ordinary, other.ordinary);
-        add(&mut self.bodiless, other.bodiless);
         add(&mut self.with_new_cookie, other.with_new_cookie);
         other.omitted.iter().for_each(|header| self.omit(header));
     }

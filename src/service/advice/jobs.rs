@@ -45,7 +45,6 @@ impl JobCounter {
         self.counter.update(self.settings.digest, |counts| {
             if let Some(counts) = counts.status_mut(status) {
                 counts.stored += 1;
-                counts.ordinary += 1;
             }
         });
     }

@@ -136,8 +136,6 @@ impl Advisor {
             counts.note_execution();
             let Some(counts) = counts.status_mut(status) else { return };
             counts.stored += 1;
-            counts.ordinary += 1;
-            counts.bodiless += 1;
             counts.with_new_cookie += u64::from(has_new_cookie);
             for name in responses::omitted(&self.settings, &head.headers) {
                 counts.omit(name.as_str());
