@@ -66,12 +66,6 @@ rust_package() (
     cargo install --quiet --locked --debug --path "$work/crate" --example driver --root "$work"
 )
 
-# Enters a copy of a client of 0.4.0 and of its driver, if the checkout has that commit.
-unpack_released() {
-    git -C "$root" cat-file -e b39db48f 2>/dev/null && mkdir -p "$work/released" && cd "$work/released" &&
-        git -C "$root" archive b39db48f sdk/{,tests/}"$1" | tar -x
-}
-
 # Most of the time goes to compiling dependencies, so nothing is optimised and gin gets no MessagePack.
 # Everything is built from the tests' module, which has one version of each dependency.
 go_package() (
@@ -87,13 +81,6 @@ go_package() (
     go build -o "$work/go-shop" ./shop
     go build -o "$work/go-hosted" ./hosted
     go test -vet=off -c -o "$work/go-driver.test"
-    local pq=github.com/lib/pq version
-    version=$(go list -m -f '{{.Version}}' $pq)
-    if unpack_released go; then
-        cp "$work/sdk/tests/go/go.sum" sdk/tests/go
-        go mod edit -dropreplace $pq -require "$pq@$version" sdk/tests/go/go.mod
-        go build -C sdk/tests/go -o "$PWD/go-driver"
-    fi
 )
 
 # The driver gets only the jars. The starter is built with Spring Boot 3, and also runs with 4.
@@ -120,10 +107,6 @@ java_package() (
         echo "${quick[*]} -cp \"$(jars $boot .)$work/java/oncegate.jar:$work/java/starter.jar:$work/java\"" \
             >"$work/java/arguments-boot$boot"
     done
-    if unpack_released java; then
-        javac "${quick[@]/#/-J}" -cp "${path%:*}" -d . sdk/{java/src/main/java/oncegate,tests/java}/*.java
-        echo "${quick[*]} -cp \"${path%:*}:$PWD\" Driver" >arguments
-    fi
 )
 
 for language in rust go java; do

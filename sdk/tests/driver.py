@@ -31,6 +31,8 @@ def act(action: Any) -> Any:
         raise RuntimeError("failed")
     if action == "nothing sent":
         raise oncegate.NothingSent
+    if action == "unrecordable":
+        return {"id": 1, "items": [{"charge": object()}]}
     if isinstance(action, dict) and "final" in action:
         raise oncegate.FinalError(**action["final"])
     if isinstance(action, dict) and "nested" in action:
@@ -111,11 +113,12 @@ def parse_key(key: Any) -> Any:
 
 def execute(command: Any) -> Any:
     """Runs a command. With asyncio, each has an event loop of its own."""
-    method = getattr(client, "execute" if command.get("detailed") else "run")
+    target = closed_client() if command.get("closed") else client
+    method = getattr(target, "execute" if command.get("detailed") else "run")
     is_async = isinstance(client, oncegate.AsyncClient)
     if "items" in command:
         items = [(parse_key(key), payload) for key, payload in command["items"]]
-        method = getattr(client, f"{method.__name__}_batch")
+        method = getattr(target, f"{method.__name__}_batch")
         result = method(command["operation"], items, async_item_work if is_async else item_work)
     else:
         own = (lambda grant: asyncio.to_thread(work, grant)) if is_async else work
@@ -132,7 +135,17 @@ def connect(endpoints: Any, api_key: str, timeout: float) -> oncegate.Client | o
     return kind(endpoints, api_key=api_key, timeout=timeout, ssl_context=tls)
 
 
-client = connect(*read())
+def closed_client() -> oncegate.Client | oncegate.AsyncClient:
+    other = connect(*settings)
+    if isinstance(other, oncegate.AsyncClient):
+        asyncio.run(other.aclose())
+    else:
+        other.close()
+    return other
+
+
+settings = read()
+client = connect(*settings)
 while "operation" in (command := read()):
     is_detailed = command.get("detailed", False)
     try:

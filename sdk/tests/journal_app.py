@@ -28,8 +28,6 @@ CONTROL = "127.0.0.1", urlsplit(os.environ["CONTROL_URL"]).port
 PORT = int(os.environ.get("PORT", 0))
 POOL_SIZE = 40  # Twenty transactions with calls fill it.
 ROUTES = ["POST /plain/pay", "POST /guarded/pay"]
-# Some tests run this application on a released library, which takes no routes.
-LISTED = {"routes": ROUTES} if hasattr(oncegate.journal, "current_attempt") else {}
 Json = dict[str, Any]
 
 
@@ -110,7 +108,7 @@ def question(path: str, body: Json) -> bytes:
 
 class Declined(Exception):
     def __init__(self, code: str) -> None:
-        super().__init__("declined")
+        super().__init__(f"declined: {code}")
         self.code = code
 
 
@@ -197,10 +195,10 @@ class Blocking:
             with ignoring(plan["catch"]):
                 try:
                     perform(attempt, step)
-                except Declined as error:
+                except (Declined, oncegate.FinalError):
                     if "undo" not in step:
                         raise
-                    results[name] = {"declined": error.code}
+                    results[name] = {"declined": True}
                     for other in step["undo"]:
                         is_undone(other)
                     return True
@@ -278,10 +276,10 @@ class Asynchronous:
             with ignoring(plan["catch"]):
                 try:
                     await perform(attempt, step)
-                except Declined as error:
+                except (Declined, oncegate.FinalError):
                     if "undo" not in step:
                         raise
-                    results[name] = {"declined": error.code}
+                    results[name] = {"declined": True}
                     for other in step["undo"]:
                         await is_undone(other)
                     return True
@@ -323,7 +321,7 @@ async def serve_starlette() -> None:
 
     routes = [Route("/{path:path}", endpoint, methods=["POST"])]
     plain, guarded = Starlette(routes=routes), Starlette(routes=routes)
-    plain.add_middleware(asgi.JournalMiddleware, **LISTED)
+    plain.add_middleware(asgi.JournalMiddleware, routes=ROUTES)
     client = oncegate.AsyncClient(*CLUSTER)
     guarded.add_middleware(
         asgi.IdempotencyMiddleware,
@@ -331,7 +329,7 @@ async def serve_starlette() -> None:
         caller=lambda _: "alice",
         **declared(handler.journal, routes=ROUTES),
     )
-    guarded.add_middleware(asgi.JournalMiddleware, **LISTED)
+    guarded.add_middleware(asgi.JournalMiddleware, routes=ROUTES)
 
     async def app(scope: Any, receive: Any, send: Any) -> None:
         await (guarded if "/guarded/" in scope["path"] else plain)(scope, receive, send)
@@ -349,7 +347,7 @@ def flask_app() -> Any:
     # One application makes its own error pages, and the other leaves them to the server.
     app.config["PROPAGATE_EXCEPTIONS"] = KIND == "sqlite"
     app.post("/<path:path>")(lambda path: handler.handle(path, request.json, request))
-    return wsgi.JournalMiddleware(app, **LISTED)
+    return wsgi.JournalMiddleware(app, routes=ROUTES)
 
 
 def django_app() -> Any:

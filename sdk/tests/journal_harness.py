@@ -19,12 +19,14 @@ from typing import Any
 
 import httpx
 import pytest
+
 from databases import connect, execute, query
 from harness import APP, DRIVERS, HERE, TIMEOUT, Server, wait_for
 
 # Saves loading the system's certificates for each client.
 NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 DAY = 86_400
+DECLINED = {"declined": True}
 HEADER = f'"k"; since={time.time_ns() // 10**6}; digest="d"; retention={DAY}; provider={DAY}'
 PREFIX = "/.oncegate/journal/v1/required/attempt/of"
 _WRONG_DATABASE = 'wrong-database; database="([A-Za-z0-9-]{1,128})"(; has-journal)?'
@@ -162,7 +164,7 @@ class Payment:
 
     def assert_refunded_once(self, database: str, response: httpx.Response) -> None:
         assert self.balance(database) == (1, 1, 0), response.text
-        assert response.json()["save"] == {"declined": Control.CODE}
+        assert response.json()["save"] == DECLINED
 
     def assert_paid_once(self, database: str, response: httpx.Response) -> None:
         assert response.is_success, response.text
@@ -309,12 +311,9 @@ class Request(Payment):
 
 
 class RequiredRequest(Request):
-    """Plays the gateway for an operation whose journal is required.
+    """Plays the gateway for an operation whose journal is required."""
 
-    Without `entry`, that is a gateway of 0.6.0.
-    """
-
-    def __init__(self, app: Any, control: Control, entry: str | None = None) -> None:
+    def __init__(self, app: Any, control: Control, entry: str = "known") -> None:
         super().__init__(app, control)
         self.pin = ""
         self.enter(entry)

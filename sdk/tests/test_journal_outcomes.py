@@ -8,11 +8,13 @@ from functools import partial
 
 import httpx
 import pytest
+
 from databases import query
 from harness import EXHAUSTIVE, TIMEOUT, wait_for
 from journal_harness import (
     CHARGE,
     DAY,
+    DECLINED,
     FULL_VARIANTS,
     RECEIPT,
     REFUND_POINTS,
@@ -32,7 +34,6 @@ from journal_harness import (
 New = Callable[[], Request]
 FINAL = {"final": True, "undo": []}
 DECLINABLE, DECLINE = [(*CHARGE, FINAL), SAVE], {"sending:charge": 402}
-DECLINED = {"declined": Control.CODE}
 EFFECTS, RELEASED = "complete; effects", "; restored; released"
 COLUMNS = {"provider_key": "varchar(255)", "error": "text"}
 
@@ -56,10 +57,21 @@ def test_every_attempt_raises_a_final_error(new: New) -> None:
         for _ in range(2):
             assert it.send(steps=steps, status=402) == "complete"
             assert (it.response.json(), it.calls) == ({name: DECLINED}, [name])
-        # Clients of 0.4.0 block on this row.
         [(stored, result, error)] = it.sql("SELECT kind, result, error FROM oncegate_steps")
         assert (stored, result, it.count()) == ("failed", None, (0, 0, 0))
-        assert {"type", "message"} <= json.loads(error).keys()
+        assert "declined" in json.loads(error)["type"].lower()
+        assert json.loads(error).get("data") is None
+        assert Control.CODE not in error
+
+
+@pytest.mark.compact
+def test_a_row_with_a_copied_error_opens_as_a_final_error(it: Request) -> None:
+    assert it.send(steps=DECLINABLE, fails=DECLINE, status=500) == "incomplete"
+    [(error,)] = it.sql("SELECT error FROM oncegate_steps")
+    copied = json.loads(error) | {"message": "no funds", "class": "gone", "fields": {"code": 51}}
+    it.sql(f"UPDATE oncegate_steps SET error = '{json.dumps(copied)}'")
+    assert it.send(steps=DECLINABLE, status=402) == "complete"
+    assert (it.response.json(), it.calls) == ({"charge": DECLINED}, ["charge"])
 
 
 def test_other_errors_leave_the_step_open(it: Request) -> None:

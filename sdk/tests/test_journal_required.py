@@ -1,9 +1,10 @@
-"""The pin of a required journal, for every client. The tests play a gateway of 0.6.0."""
+"""The pin of a required journal, for every client. The tests play the gateway."""
 
 from contextlib import closing
 from urllib.parse import urlsplit
 
 import pytest
+
 from databases import Relay, Servers, query
 from harness import wait_for
 from journal_harness import (
@@ -67,6 +68,12 @@ def test_the_prefix_needs_a_listed_route_and_a_required_journal(pinned):
     assert pinned.send() == 'refused; reason="route"'
     pinned.path = "/plain/pay"
     assert pinned.send() == 'refused; reason="prefix"'
+    assert (pinned.response.status_code, len(pinned.script)) == (404, 1)
+
+
+@pytest.mark.compact
+def test_the_prefix_needs_an_entry(pinned):
+    assert pinned.enter(None).send() == 'refused; reason="header"'
     assert (pinned.response.status_code, len(pinned.script)) == (404, 1)
 
 

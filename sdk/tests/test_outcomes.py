@@ -4,6 +4,7 @@ import uuid
 from contextlib import closing
 
 import pytest
+
 from harness import DRIVERS, Driver, digest_form, run_batch
 
 PAID = {"result": "paid"}
@@ -43,6 +44,27 @@ def test_oversized_result(worker, key):
         worker.begin(f"{key}-{size}")
         assert len(worker.ask("x" * size)["result"]) == size
         assert worker.run(f"{key}-{size}") == {"error": "NotReplayable"}
+
+
+def test_a_result_that_json_cannot_hold_is_unknown(worker, key):
+    worker.begin(key, detailed=True)
+    outcome = worker.ask("unrecordable")
+    assert outcome["error"] == "Serialization"
+    assert "items[0].charge" in outcome["message"]
+    assert worker.run(key) == {"error": "Indeterminate"}
+
+    items = [(key + "a", "unrecordable"), (key + "b", "paid")]
+    assert run_batch(worker, items)[1] == [{"error": "Serialization"}, PAID]
+    assert run_batch(worker, items) == (0, [{"error": "Indeterminate"}, PAID])
+
+
+def test_a_closed_client_claims_nothing(worker, key):
+    outcome = worker.run(key, closed=True, detailed=True)
+    assert outcome["error"] == "Unavailable"
+    assert "closed" in outcome["message"]
+    assert run_batch(worker, [(key, "paid")], closed=True) == (0, [{"error": "Unavailable"}])
+    worker.begin(key)
+    assert worker.ask("paid") == PAID
 
 
 def test_failed_work_is_unknown(worker, key):

@@ -1,37 +1,18 @@
 """The Python journal beside an application's sessions and pools, and beside its last release."""
 
 import asyncio
-import os
 import sqlite3
-import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, nullcontext
-from pathlib import Path
 from typing import Annotated, Any
 
 import anyio
 import asyncpg
 import pytest
-from databases import Servers, connect, query
 from fastapi import Depends, FastAPI
 from fastapi import Request as HttpRequest
-from harness import HERE, TIMEOUT, wait_for
-from journal_harness import (
-    CHARGE,
-    HEADER,
-    REFUNDING,
-    REFUSED,
-    Application,
-    Control,
-    Request,
-    background,
-    blocked,
-    create_database,
-    decide,
-    marker,
-)
 from oncegate.asgi import JournalMiddleware
 from oncegate.journal import (
     Adapter,
@@ -48,10 +29,17 @@ from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from starlette.testclient import TestClient
 
+from databases import connect, query
+from harness import TIMEOUT, wait_for
+from journal_harness import (
+    HEADER,
+    background,
+    marker,
+)
+
 Engines = Callable[..., Engine]
 ONE = {"pool_size": 1, "max_overflow": 0}
 REMEDY = "a pool of its own"
-RELEASE = "b39db48f"
 
 
 class Payment(orm.declarative_base()):
@@ -312,39 +300,3 @@ def test_a_locked_table_is_migrated_later(
     for future in [background(journal.create_tables) for _ in range(4)]:
         future.result()
     assert journal.begin(HEADER).call("charge", str, key="own") == "own"
-
-
-def test_the_released_library_shares_a_journal(
-    databases: Servers, control: Control, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    archive = ["git", "archive", "-o", tmp_path / "old.zip", f"{RELEASE}:sdk/python/src"]
-    if subprocess.run(archive, cwd=os.environ.get("ONCEGATE_CHECKOUT", HERE / "../..")).returncode:
-        pytest.skip("this clone lacks the history of 0.4.0")
-    database = create_database(databases, variant := "threads-psycopg-postgresql")
-    with monkeypatch.context() as patch:
-        patch.setenv("PYTHONPATH", str(tmp_path / "old.zip"))
-        old = Application(variant, database, control)
-    with closing(old), closing(Application(variant, database, control)) as new:
-        old.database = new.database = database
-        lost = {"sent:charge": 500}
-        for first, second, plan, expected, effects in (
-            (old, new, {"fails": lost}, "complete", (1, 1, 1)),
-            (new, old, {"fails": lost}, "complete", (1, 1, 1)),
-            (
-                new,
-                old,
-                {"fails": lost, "steps": [(*CHARGE, {"key": "a"})]},
-                blocked("charge"),
-                (1, 0, 0),
-            ),
-            (new, old, {"fails": REFUSED, "steps": REFUNDING}, blocked("save"), (1, 0, 0)),
-        ):
-            it = Request(first, control)
-            assert it.send(**plan, status=500) == "incomplete"
-            it.url = second.url
-            plain = {"steps": [step[:2] for step in plan["steps"]]} if "steps" in plan else {}
-            assert (it.send(**plain), it.count()) == (expected, effects)
-        it = Request(new, control)
-        [charge] = it.report(fails=lost)["steps"]
-        it.url = old.url
-        assert it.report(decide("new_key", charge)) == {"marker": blocked("charge")}

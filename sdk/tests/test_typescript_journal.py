@@ -3,19 +3,17 @@
 import os
 import re
 import runpy
-import shutil
 import subprocess
 import sys
 from contextlib import closing
-from pathlib import Path
 
 import pytest
+
 from databases import Relay, Servers, query
 from harness import APP, EXHAUSTIVE, HERE, TIMEOUT, Cluster
 from journal_harness import CHARGE, SAVE, Application, Control, RequiredRequest, create_database
 
 EXAMPLES = HERE.parent.parent / "examples"
-RELEASE = "b39db48f"
 ORMS = ["prisma", "typeorm", "knex", "drizzle"]
 LIBRARIES = {
     "postgresql": [*ORMS, "pg", "postgres", "postgres3", "drizzleJs"],
@@ -116,15 +114,6 @@ def test_changed_private_parts(url: str, databases: Servers) -> None:
 
 def test_shared_commits(url: str) -> None:
     node("group-checks.js", url)
-
-
-def test_a_journal_is_shared_with_the_released_client(databases: Servers, tmp_path: Path) -> None:
-    archive = ["git", "archive", "-o", tmp_path / "old.zip", f"{RELEASE}:sdk/typescript"]
-    if subprocess.run(archive, cwd=os.environ.get("ONCEGATE_CHECKOUT", EXAMPLES.parent)).returncode:
-        pytest.skip("the checkout lacks the history of 0.4.0")
-    shutil.unpack_archive(tmp_path / "old.zip", tmp_path)
-    subprocess.run([APP.parent / "node_modules/.bin/tsc", "--noCheck"], cwd=tmp_path, check=True)
-    node("released-checks.js", databases.create("postgresql"), str(tmp_path / "dist/journal.js"))
 
 
 def test_the_express_example_survives_its_crashes() -> None:

@@ -3,7 +3,6 @@
 import os
 import shlex
 import signal
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from databases import Servers
 from harness import EXHAUSTIVE, HERE, wait_for
 from journal_harness import COMMANDS
@@ -236,24 +236,6 @@ def test_remedies_for_nginx_pass(policy: str, rule: str, verdict: str, new_shop:
     assert failures(report) == {}
     assert report["scenarios"][CUT_BEFORE]["verdict"] == verdict
     assert (RESEND in report["scenarios"]) == (policy == REQUIRED)
-
-
-@pytest.mark.parametrize(
-    "policy", [ALWAYS, pytest.param(REQUIRED, marks=slow)], ids=["always", "required"]
-)
-def test_library_of_0_6_serves_only_required(
-    policy: str, new_shop: NewShop, tmp_path: Path
-) -> None:
-    archive = ["git", "archive", "--output", tmp_path / "old.zip", "2ff3afa6:sdk/python/src"]
-    if subprocess.run(archive, cwd=os.environ.get("ONCEGATE_CHECKOUT", HERE / "../..")).returncode:
-        pytest.skip("needs the commit of release 0.6.0")
-    shop = new_shop(f"PYTHONPATH=old.zip {python('three_steps')}", policy)
-
-    found = failures(shop.verify(*shop.real_faults()))
-    if policy == ALWAYS:
-        assert "0.6.0, which is too old" in found["clean request"]
-    else:
-        assert found == {}
 
 
 def test_decline_passes_as_an_expected_refusal(new_shop: NewShop) -> None:
