@@ -33,7 +33,7 @@ NGINX_HTTP = """
 """
 NGINX_SERVER = """
     root .;
-    add_header Idempotency-Journal $marker always;
+    add_header Idempotency-Journal '$marker; database=""' always;
     add_header Retry-After $pause always;
     location ~ single|backlog {
         if (-f $document_root/outage) { return 500 '{}'; }
@@ -119,7 +119,7 @@ async def drain(cluster: Cluster, backlog: int, seconds: float) -> None:
 async def measure(options: Namespace) -> bool:
     policy = files.tenant()
     for path, settings in OPERATIONS.items():
-        policy += files.operation(f"POST {path}", on_unknown="resume", **settings)
+        policy += files.operation(f"POST {path}", on_unknown="resume", journal="always", **settings)
     setup = replace(PLAIN, policy=policy, has_own_api=True, init_flags=("--encrypt",))
 
     async with Cluster(options.binary, Site("stored-requests", options.logs), setup) as cluster:

@@ -71,6 +71,7 @@ isolate = "credential"
 match = "POST /transfers"
 name = "transfers"
 on_unknown = "resume"
+journal = "always"
 [[admin]]
 name = "ops"
 role = "operator"
@@ -139,13 +140,13 @@ view() {
     curl --silent --show-error --fail -H 'Authorization: Bearer ops' "http://${address[api]}/v1/admin/record?$1" |
         jq -c --arg query "$1" --argjson in_backup "$in_backup" '$ARGS.named + {record: .}' >>views.jsonl
 }
-transfer() { printf '{"operation":"transfers","key":"%s","payload":1,"attempt":"%s"}' "$1" "$2"; }
+transfer() { printf '{"operation":"transfers","key":"%s","payload":1,"attempt":"%s","journal_database":"a"}' "$1" "$2"; }
 # journaled TENANT KEY MARKER: ends an attempt with a journal's marker, and saves the journal's header.
 journaled() {
     [[ $(post api "$1" /v1/claims unused "$(transfer "$2" first)") == 201 ]] || { cat response >&2 && exit 1; }
     jq -c --arg tenant "$1" --arg key "$2" --arg marker "$3" --argjson in_backup "$in_backup" \
         '$ARGS.named + {journal}' response >>journals.jsonl
-    jq -c --arg key "$2" --arg journal "$3" '{operation: "transfers", $key, fence, token, $journal, json: 1}' response >call
+    jq -c --arg key "$2" --arg journal "$3; database=\"a\"" '{operation: "transfers", $key, fence, token, $journal, json: 1}' response >call
     [[ $(post api "$1" /v1/claims/complete unused @call) == 200 ]] || { cat response >&2 && exit 1; }
 }
 # One record of every kind, for a tenant without a home and one with a home. Then two passthrough callers use the same key.

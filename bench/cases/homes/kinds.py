@@ -15,10 +15,11 @@ HOMES = [{"name": kind, "shards": 2, "prefer": "A", "survive": kind} for kind in
 POLICY = files.toml({"homes": HOMES}) + "".join(files.tenant(kind, kind, kind) for kind in KINDS)
 
 EARLY = '[defaults]\nrespond = "early"\n'
+RESUMING = files.operation("POST /bench", on_unknown="resume", journal="always")
 RESPONSES = {
     "durable": "",
     "early": EARLY,
-    "early, with resume": EARLY + files.operation("POST /bench", on_unknown="resume"),
+    "early, with resume": EARLY + RESUMING,
 }
 
 

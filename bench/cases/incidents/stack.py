@@ -86,8 +86,8 @@ class Stack(Testbed):
         """The last proxy is the cluster's only node."""
         policy = files.toml({"service": [{"name": "events", "path": stream.PATH}]}) + files.tenant()
         policy += files.operation("POST /refunds", money=True)
-        on_unknown = "resume" if resumes else None
-        policy += files.operation("POST /payments", money=True, on_unknown=on_unknown)
+        resuming = {"on_unknown": "resume", "journal": "always"} if resumes else {}
+        policy += files.operation("POST /payments", money=True, **resuming)
 
         events = {"name": "events", "upstream": f"http://{self.loopback(stream.PORT)}"}
         setup = replace(
