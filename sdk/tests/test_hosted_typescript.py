@@ -1,14 +1,11 @@
 """The TypeScript library in real hosts. Finer assertions are in sdk/typescript/test."""
 
-import os
-import shutil
 import subprocess
 
 import pytest
 from harness import APP, TIMEOUT
 from host_harness import LEFT_UNKNOWN, PAID_ONCE
 
-RELEASE = "d3b3aca4"
 SHOP = "hosted-shop.js"
 DENO = [APP / "deno", "run", "--allow-all", "--no-lock", "--node-modules-dir=manual"]
 PLAIN_HOSTS = {
@@ -49,20 +46,12 @@ def test_frameworks_behind_express(cluster):
     node("mounted-checks.js", cluster.endpoints[0])
 
 
-def test_deferred_work_and_failed_providers():
+def test_results_and_failed_providers():
     node("result-checks.js")
 
 
 def test_bundles(cluster):
     node("bundle-checks.js", cluster.endpoints[0])
-
-
-@pytest.mark.on_demand
-def test_a_bundle_with_the_released_library(cluster, tmp_path):
-    archive = ["git", "archive", "-o", tmp_path / "old.zip", f"{RELEASE}:sdk/typescript/src"]
-    subprocess.run(archive, cwd=os.environ["ONCEGATE_CHECKOUT"], check=True)
-    shutil.unpack_archive(tmp_path / "old.zip", tmp_path)
-    node("bundle-checks.js", cluster.endpoints[0], tmp_path)
 
 
 @pytest.mark.on_demand

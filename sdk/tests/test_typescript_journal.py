@@ -24,13 +24,6 @@ CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE check_
 CREATE CONSTRAINT TRIGGER refuse AFTER INSERT ON payments INITIALLY DEFERRED
 FOR EACH ROW WHEN (NEW.run = 'deferred') EXECUTE FUNCTION refuse()
 """
-# The example is what the manual teaches, so it must work without copied errors.
-WITHOUT_LEGACY = """
-import { COPIER } from "./node_modules/oncegate/dist/journal/legacy/copies.js";
-
-for (const method of Object.keys(COPIER)) delete COPIER[method];
-await import("./app.js");
-"""
 
 
 def node(*arguments: str) -> None:
@@ -117,8 +110,7 @@ def test_shared_commits(url: str) -> None:
 
 
 def test_the_express_example_survives_its_crashes() -> None:
-    app = APP / "app-without-legacy.js"
-    app.write_text(WITHOUT_LEGACY)
+    app = APP / "app.js"
     demo = [sys.executable, EXAMPLES / "express/express_demo.py", "--app", app]
     env = os.environ | {"PYTHONPATH": str(EXAMPLES / "payments")}
     output = subprocess.check_output([*demo, env["ONCEGATE_BINARY"]], env=env, text=True)

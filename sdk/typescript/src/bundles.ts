@@ -1,7 +1,6 @@
 /**
  * Keeps the meaning of errors in bundles, which can hold several copies of this package and rename
- * its classes. A copy of 0.10.0, or one in another realm, cannot share which errors have left its
- * `run`. It does not register its classes either, so its errors are ordinary ones here.
+ * its classes.
  */
 
 import { warnOnce } from "./warnings.js";
@@ -17,7 +16,7 @@ interface Shared {
   names: WeakMap<object, string>;
   /** The errors that have left a `run` or a step. */
   consumed: WeakSet<object>;
-  /** The names of the classes that a `FinalError` had before a journal recorded it. */
+  /** The names of the classes that a `FinalError` had before it was stored. */
   recordedClasses: WeakMap<object, unknown[]>;
   /** The middleware recognizes the response for `NothingSent` by this header value's identity. */
   retryable: readonly string[];
@@ -57,7 +56,7 @@ export function isInstanceOfCopy(value: unknown, kind: Class): boolean {
   return shared.names.get(prototype) === name || isInstanceOfCopy(prototype, kind);
 }
 
-/** Stored errors find their classes by name, and a minifier deals its names anew in each build. */
+/** A stored error has its class's name, and a minifier deals its names anew in each build. */
 export function warnIfMinified(kinds: readonly Class[]): void {
   const isMinified = (name: string): boolean => name.length <= 3 && !/^[A-Z][a-z]{2}$/.test(name);
   const name = kinds.map((kind) => String(kind.name)).find(isMinified);

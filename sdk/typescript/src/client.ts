@@ -1,4 +1,4 @@
-import { consume } from "./errors.js";
+import { consume, UnavailableError } from "./errors.js";
 import {
   checkWork,
   type JobOptions,
@@ -11,7 +11,7 @@ import type { Jsonified } from "./json.js";
 import type { Key } from "./keys.js";
 import type { Grant } from "./lease.js";
 import { Pacer } from "./pacer.js";
-import { drain, type Protocol, track } from "./protocol.js";
+import { drain, type Protocol } from "./protocol.js";
 import { Recovery } from "./recovery.js";
 import { Running } from "./running.js";
 import { declaredOnce } from "./scope.js";
@@ -65,8 +65,9 @@ export class Client {
    * Calls `work` at most once for `key` and returns its result's JSON form, first run or replay.
    *
    * An exception from `work` propagates. It leaves the outcome unknown, unless it is a
-   * `NothingSent` or `FinalError`, or matches `releaseOn` or `finalOn`. Other failures throw a
-   * subclass of `OncegateError`.
+   * `NothingSent` or `FinalError`, or matches `releaseOn` or `finalOn`. A result that JSON cannot
+   * hold leaves it unknown too, and throws `SerializationError`. Other failures throw a subclass
+   * of `OncegateError`.
    */
   run<T>(
     operation: string,
@@ -109,9 +110,11 @@ export class Client {
     options: JobOptions = {},
   ): Promise<Outcome<unknown>> {
     checkWork(work, options);
+    const { protocol } = this;
+    const { running } = protocol;
+    if (running.refuses) throw closedError();
     try {
-      const { protocol } = this;
-      return await track(protocol, () => runJob(protocol, operation, key, payload, work, options));
+      return await running.track(() => runJob(protocol, operation, key, payload, work, options));
     } catch (error) {
       consume(error);
       throw error;
@@ -162,14 +165,17 @@ export class Client {
     work: ItemWork<Payload, unknown>,
     options: JobOptions = {},
   ): Promise<PromiseSettledResult<Outcome<unknown>>[]> {
+    const { running } = this.protocol;
+    if (running.refuses) return items.map(() => ({ status: "rejected", reason: closedError() }));
+
     const { send, idle } = batched(this.protocol.send);
     // The halted items of a batch never end, so its own shutdown waits only for their release.
-    const pacer = new Pacer(idle, () => drain({ ...this.protocol, running: undefined }));
+    const pacer = new Pacer(idle, () => drain(this.protocol));
     const protocol = { ...this.protocol, send, pacer };
     const outcomes: PromiseSettledResult<Outcome<unknown>>[] = [];
 
     // All chunks are one execution, so that `close` also waits for the later ones.
-    await track(protocol, async () => {
+    await running.track(async () => {
       while (outcomes.length < items.length) {
         const chunk = items.slice(outcomes.length, outcomes.length + BATCH_ITEMS_MAX);
         const shared = { ...options, journal: options.journal && declaredOnce(options.journal) };
@@ -186,10 +192,16 @@ export class Client {
   }
 
   /**
-   * Waits briefly for other running work and requests, and for unused claims to be released. Call
-   * it before the process exits.
+   * Refuses new runs and requests, except those that running work starts. Waits briefly for other
+   * running work, and for unused claims to be released. Call it before the process exits.
    */
   close(): Promise<void> {
-    return drain(this.protocol);
+    const { running } = this.protocol;
+    running.isClosed = true;
+    return drain(this.protocol, running.othersEnded());
   }
+}
+
+function closedError(): UnavailableError {
+  return new UnavailableError("the client is closed, so the work was not called");
 }

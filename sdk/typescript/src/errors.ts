@@ -1,4 +1,4 @@
-import { identityOf, isInstanceOfCopy, register, shared, warnIfMinified } from "./bundles.js";
+import { isInstanceOfCopy, register, shared, warnIfMinified } from "./bundles.js";
 
 /** The server's error document. */
 export interface Problem {
@@ -63,8 +63,8 @@ export class FinalError extends Error {
   }
 
   /**
-   * A journal cannot find a subclass by its name, so a recorded error regains its subclass when the
-   * handler tests for it.
+   * A subclass cannot be found by its name, so a stored error regains its subclass when the
+   * application tests for it.
    * @internal
    */
   static [Symbol.hasInstance](value: unknown): boolean {
@@ -80,24 +80,15 @@ export class FinalError extends Error {
   }
 }
 
-/** Whether this is the `FinalError` of any copy of this package, or a subclass. */
-export function isFinalClass(kind: abstract new (...args: never[]) => Error): boolean {
-  return identityOf(kind) === identityOf(FinalError) || kind.prototype instanceof FinalError;
-}
-
 /** An error that has left `run` says nothing about the work of an enclosing `run` or request. */
 export function consume(error: unknown): void {
   if (error instanceof NothingSent || error instanceof FinalError) shared.consumed.add(error);
+  if (!(error instanceof NothingSent)) return;
 
-  // Express would free the key from these properties, which an unregistered copy sets too.
-  const thrown = Object(error) as Record<string, unknown>;
-  const headers = Object.getOwnPropertyDescriptor(thrown, "headers")?.value as unknown;
-  const outcome: unknown = Reflect.get(Object(headers) as object, "idempotency-outcome");
-  const hasHeaders = Array.isArray(outcome) && outcome[0] === RETRYABLE[0];
-  if (!hasHeaders && !(error instanceof NothingSent)) return;
-  if (hasHeaders) Reflect.deleteProperty(thrown, "headers");
-  for (const name of ["status", "statusCode"]) {
-    if (thrown[name] === UNSENT_RESPONSE.status) Reflect.deleteProperty(thrown, name);
+  // Express would free the key from these properties.
+  for (const [name, value] of Object.entries(UNSENT_RESPONSE)) {
+    const isOurs = name === "headers" || Reflect.get(error, name) === value;
+    if (isOurs) Reflect.deleteProperty(error, name);
   }
 }
 
@@ -105,17 +96,21 @@ export function isConsumed(error: unknown): boolean {
   return shared.consumed.has(error as object);
 }
 
-/** The work ran and its key is completed, but its `result` could not be converted. */
+/** The work has returned a `result` that JSON cannot hold, so its outcome is unknown. */
 export class SerializationError extends TypeError {
   static {
     register(this, "SerializationError");
   }
 
-  readonly result: unknown;
+  override name = "SerializationError";
+  declare readonly result: unknown;
 
-  constructor(result: unknown, cause: unknown) {
-    super(`the work ran and is completed, but its result is unusable: ${String(cause)}`, { cause });
-    this.result = result;
+  /** `path` names the member, as in `result.items[2].charge`. */
+  constructor(result: unknown, cause: unknown, path = "result") {
+    const reason = cause instanceof Error ? cause.message : String(cause);
+    super(`the work has returned, but ${path} cannot be stored: ${reason}`, { cause });
+    // A log of the error must not show the result.
+    Object.defineProperty(this, "result", { value: result });
   }
 
   /** @internal */
@@ -173,14 +168,14 @@ export class IndeterminateError extends OncegateError {
   }
 }
 
-/** The work already ran, but its result was too large to store or is not JSON. */
+/** The work already ran, but its result was too large to store or cannot be decoded. */
 export class NotReplayableError extends OncegateError {
   static {
     register(this, "NotReplayableError");
   }
 }
 
-/** The key could not be claimed before the deadline. The work was not called. */
+/** The key could not be claimed in time, or the client is closed. The work was not called. */
 export class UnavailableError extends OncegateError {
   static {
     register(this, "UnavailableError");

@@ -6,7 +6,6 @@ import type { NextFunction, Request, RequestHandler, Response } from "express";
 
 import { BODY_MAX, type HeaderLines, holdResponse, setHeaders } from "./buffering.js";
 import type { Client } from "./client.js";
-import type { Claim, Decision, Rendered, Verdict } from "./decision.js";
 import {
   isConsumed,
   NothingSent,
@@ -15,9 +14,8 @@ import {
   UnavailableError,
   UNSENT_RESPONSE,
 } from "./errors.js";
-import { claimAfterUpgrade, formerlySent, KeylessTargets } from "./former.js";
 import type { Grant, Lease } from "./lease.js";
-import { type Protocol, track, withLease } from "./protocol.js";
+import { type Protocol, withLease } from "./protocol.js";
 import { asReceived, hasClientLeft, headersOf, keepingReadable, peekRequest } from "./request.js";
 import { Routes } from "./routes.js";
 import {
@@ -36,6 +34,20 @@ import { isDoubtful, TimeoutWatch } from "./timeouts.js";
 
 type Caller = string | number | null | undefined;
 
+interface Rendered {
+  status: number;
+  headers: HeaderLines;
+  body_base64: string;
+}
+
+/** What the cluster decides for a request. */
+type Decision =
+  | { state: "pass"; headers: HeaderLines; journal?: string }
+  | { state: "respond"; response: Rendered };
+
+/** A gateway in front adds the last one, wherever it has found the key. */
+const KEY_HEADERS = ["idempotency-key", "x-idempotency-key", "idempotency-fence"];
+
 export interface IdempotencyOptions {
   /**
    * Returns the authenticated user's stable ID, or nothing for an anonymous request. Replays do
@@ -46,12 +58,6 @@ export interface IdempotencyOptions {
   journal?: DeclaredJournal;
   /** Whole paths, such as `"POST /api/orders/{id}/pay"`, whose handlers begin an attempt. */
   routes?: readonly string[];
-  /**
-   * Whether to look for the records that 0.10.0 has made behind serverless-http; true by default.
-   * A new request without a body or scope can look like one of those, and another request with its
-   * key then gets its response. So set `false` unless such records are still within retention.
-   */
-  legacyRecords?: boolean;
 }
 
 /** A request that may need a claim. */
@@ -64,7 +70,6 @@ interface Exchange {
   /** An earlier middleware has sent the head, and has still passed the request on. */
   wasAnswered: boolean;
   timeouts: TimeoutWatch;
-  keyless: KeylessTargets;
 }
 
 /**
@@ -75,14 +80,12 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
   if (typeof options?.caller !== "function") {
     throw new TypeError("idempotency() needs a caller function that names the authenticated user");
   }
-  const { caller, journal, legacyRecords = true } = options;
-  if (typeof legacyRecords !== "boolean") throw new TypeError("legacyRecords must be a boolean");
+  const { caller, journal } = options;
   checkDeclared(journal);
   if (options.routes && !journal) throw new TypeError("routes needs the option journal");
   const routes = journal && new Routes(options.routes);
 
   const protocol: Protocol = { ...client.protocol, prefix: "/http" };
-  const keyless = new KeylessTargets();
   return (req, res, next) => {
     const mayNeedClaim = ["POST", "PATCH"].includes(req.method);
     if (mayNeedClaim && (typeof req.get !== "function" || !req.app)) {
@@ -95,7 +98,7 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
     scopeOf(res).header = undefined;
     if (mayNeedClaim) {
       const declared = routes?.has(req.method, req.originalUrl) ? journal : undefined;
-      const settings = { caller, journal: declared, legacyRecords };
+      const settings = { caller, journal: declared };
       const exchange: Exchange = {
         req,
         res,
@@ -103,9 +106,10 @@ export function idempotency(client: Client, options: IdempotencyOptions): Reques
         received,
         wasAnswered: res.headersSent,
         timeouts: new TimeoutWatch(req, res),
-        keyless,
       };
-      track(protocol, () => protect(protocol, settings, exchange)).catch(next);
+      // No retry follows an earlier success, so refusing that request would lose its work.
+      if (protocol.running.refuses && !exchange.wasAnswered) return respond(res, closed());
+      protocol.running.track(() => protect(protocol, settings, exchange)).catch(next);
       return;
     }
     const isKeyed = "idempotency-key" in req.headers || "x-idempotency-key" in req.headers;
@@ -146,7 +150,7 @@ function logLateFailure(error: unknown, req: Request, res: Response): void {
 
 async function protect(
   protocol: Protocol,
-  { caller, journal, legacyRecords }: IdempotencyOptions,
+  { caller, journal }: IdempotencyOptions,
   exchange: Exchange,
 ): Promise<void> {
   const { req, res, next, received, timeouts } = exchange;
@@ -157,7 +161,6 @@ async function protect(
     method: req.method,
     target: asReceived(req.originalUrl),
   };
-  const formerly = legacyRecords && formerlySent(req, exchange.keyless);
   const message = await peekRequest(req, received);
   const journal_database = journal && (await declare(journal));
   if (isOvertaken(exchange)) return giveUp(exchange);
@@ -169,27 +172,26 @@ async function protect(
     ignore_case: String(!req.app.enabled("case sensitive routing")),
     ignore_trailing_slash: String(!req.app.enabled("strict routing")),
   };
-  const claim: Claim = async ({ headers, body }, work) => {
-    const content = JSON.stringify({ headers, body_base64: encode(body), journal_database });
-    try {
-      const done = await withLease(protocol, { name, content, tag, query }, work);
-      return "result" in done ? done.result : (done.other as Decision);
-    } catch (error) {
-      if (!(error instanceof UnavailableError)) throw error;
-      return failure(error, 503, "shard-unavailable", "no");
-    }
-  };
-  const run = async (lease: Lease): Promise<Verdict> => {
+  const content = JSON.stringify({
+    headers: message.headers,
+    body_base64: encode(message.body),
+    journal_database,
+  });
+  const run = async (lease: Lease): Promise<void> => {
     await execute(lease, journal !== undefined, exchange);
     // The held response cannot follow a head that was sent earlier, so the client must not wait.
     if (exchange.wasAnswered && !res.writableEnded) res.destroy();
-    return "executed";
   };
 
-  const decision = await (formerly
-    ? claimAfterUpgrade(claim, run, message, formerly, exchange)
-    : claim(message, run));
-  if (decision === "executed") return timeouts.ignoreSecondResponse();
+  let decision: Decision;
+  try {
+    const done = await withLease<void, Decision>(protocol, { name, content, tag, query }, run);
+    if ("result" in done) return timeouts.ignoreSecondResponse();
+    decision = done.other;
+  } catch (error) {
+    if (!(error instanceof UnavailableError)) throw error;
+    decision = failure(error, 503, "shard-unavailable", "no");
+  }
   if (isOvertaken(exchange)) return giveUp(exchange);
   if (decision.state === "respond") {
     // An earlier middleware's answer stands for the replay, and a second head would throw.
@@ -197,9 +199,16 @@ async function protect(
     else if (!res.writableEnded) res.destroy();
     return;
   }
+  const isKeyed = received.some(([name]) => KEY_HEADERS.includes(name.toLowerCase()));
+  if (isKeyed && wasRejected(exchange)) return;
   if (!exchange.wasAnswered) setHeaders(res, decision.headers);
   timeouts.markFailuresAsUnknown();
   proceed(req, res, next, decision.journal);
+}
+
+/** An earlier middleware has told the client that nothing was done, or that it should retry. */
+function wasRejected({ res, wasAnswered }: Exchange): boolean {
+  return wasAnswered && (res.statusCode >= 400 || isDoubtful(res.statusCode));
 }
 
 /** A timeout layer has taken the request over, so `next` would no longer reach its handler. */
@@ -223,8 +232,7 @@ function proceed(req: Request, res: Response, next: NextFunction, header?: strin
 /** Runs the handlers and withholds their response until it is durable. */
 async function execute(lease: Lease, isDeclared: boolean, exchange: Exchange): Promise<void> {
   const { req, res, next, wasAnswered, timeouts } = exchange;
-  // An earlier answer such as 503 leaves the work to the retry. After any other, none will come.
-  if (wasAnswered && isDoubtful(res.statusCode)) return lease.release();
+  if (wasRejected(exchange)) return lease.release();
   // Node.js discards the unread body when the client disconnects.
   if (!wasAnswered && hasClientLeft(req)) return lease.release();
   if (isOvertaken(exchange)) return lease.release().then(() => giveUp(exchange));
@@ -285,8 +293,17 @@ function failure(error: unknown, status: number, code: string, executed: string)
   return { state: "respond", response: unavailable(status, code, executed) };
 }
 
-function unavailable(status: number, code: string, executed: string): Rendered {
-  const detail = "the idempotency service is unavailable; retry with the same key";
+function closed(): Rendered {
+  return unavailable(503, "shard-unavailable", "no", "the idempotency client is closed");
+}
+
+function unavailable(
+  status: number,
+  code: string,
+  executed: string,
+  reason = "the idempotency service is unavailable",
+): Rendered {
+  const detail = `${reason}; retry with the same key`;
   const body_base64 = btoa(JSON.stringify({ status, code, detail, retryable: true, executed }));
   const headers: HeaderLines = [
     ["content-type", "application/problem+json"],

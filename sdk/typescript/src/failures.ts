@@ -1,10 +1,8 @@
 /** What an exception from the work means for its key, and how a final one is stored. */
 
-import { identityOf } from "./bundles.js";
-import { FinalError, isConsumed, isFinalClass, NothingSent } from "./errors.js";
+import { identityOf, shared } from "./bundles.js";
+import { FinalError, isConsumed, NothingSent, SerializationError } from "./errors.js";
 import { jsonForm, toBase64 } from "./json.js";
-import { Redaction } from "./redaction.js";
-import { warnOnce } from "./warnings.js";
 
 export type ErrorClass = abstract new (...args: never[]) => Error;
 
@@ -14,7 +12,7 @@ export type ErrorRule = readonly ErrorClass[] | ((error: unknown) => boolean);
 export interface Policy {
   /** Errors that prove that the work had no effect, like `NothingSent`. */
   releaseOn?: ErrorRule;
-  /** Errors to store and throw again on every replay, like `FinalError`. */
+  /** Errors that become a `FinalError`, which keeps only the name of their class as its `type`. */
   finalOn?: ErrorRule;
 }
 
@@ -22,10 +20,9 @@ export interface Stored {
   type: string;
   message: string;
   data?: unknown;
-  /** The names of the error's class and its ancestors. */
+  /** The names of the error's subclass of `FinalError` and its ancestors. */
   classes?: unknown;
-  /** The other properties of a `FinalError`. */
-  attributes?: unknown;
+  attributes?: { name?: string };
 }
 
 /** The body is a JSON text sequence, so that older clients do not mistake it for a result. */
@@ -46,18 +43,11 @@ export function checkPolicy({ releaseOn, finalOn }: Policy): void {
   }
 }
 
-const refusals = new WeakSet<object>();
-
-/** The error for deferred work. No rule may take it for its own, even that of an enclosing run. */
-export function refusalError(message: string, options: ErrorOptions): TypeError {
-  const error = new TypeError(message, options);
-  refusals.add(error);
-  return error;
-}
-
 /** The most specific class that has a rule decides. Tests come last. */
 export function classify(error: unknown, policy: Policy): "release" | "final" | "unknown" {
-  if (refusals.has(error as object)) return "unknown";
+  // A step's error has it as its cause.
+  const { cause } = Object(error) as Error;
+  if (error instanceof SerializationError || cause instanceof SerializationError) return "unknown";
 
   const isOwn = !isConsumed(error);
   const released = [...listed(policy.releaseOn), ...(isOwn ? [NothingSent] : [])].map(identityOf);
@@ -76,45 +66,44 @@ export function classify(error: unknown, policy: Policy): "release" | "final" | 
   }
 }
 
+/** An error that a rule has matched can hold secrets anywhere, so only its class's name is kept. */
+export function finalErrorOf(error: unknown): FinalError {
+  if (error instanceof FinalError) return error;
+  const type = classesOf(error)[0]?.name || "Error";
+  return new FinalError(`the work failed with ${type}`, { type });
+}
+
+/** The limits count characters. */
+export function storedFormOf(error: FinalError, maxMessage = Infinity, maxType = Infinity): Stored {
+  return {
+    type: wellFormed(String(error.type).slice(0, maxType)),
+    message: wellFormed(String(error.message).slice(0, maxMessage)),
+    data: error.data,
+    classes: shared.recordedClasses.get(error) ?? classesOf(error).map((kind) => kind.name),
+    attributes: { name: error.name },
+  };
+}
+
 /** The completions for a final error, from the most to the least detailed. */
-export function responses(error: unknown, isStrict: boolean): object[] {
-  const classes = classesOf(error).map((it) => it.name);
-  const isObject = typeof error === "object" && error !== null;
-  const text: unknown = isObject ? (error as Error).message : error;
-  const message = wellFormed(typeof text === "string" ? text : "");
-  const own = Object.entries(isObject ? error : {}).filter(([, it]) => isPlain(it));
-  const type = error instanceof FinalError ? String(error.type) : (classes[0] ?? "Error");
-
-  const redaction = new Redaction(error, isStrict);
-  const details =
-    error instanceof FinalError
-      ? { data: orNull(error.data), attributes: redaction.copy(error, own.filter(isAttribute)) }
-      : { data: redaction.copy(Object(error) as object, own) };
-  if (redaction.warning) warnOnce(redaction.warning);
-
-  const short = { message: [...message].slice(0, SHORT_MESSAGE).join(""), data: null };
-  return [{ message, ...details }, short].map((rest) => {
-    const body_base64 = toBase64(`${MARKER}${JSON.stringify({ type, ...rest, classes })}\n`);
+export function responses(error: FinalError): object[] {
+  const whole = { ...storedFormOf(error), data: orNull(error.data) };
+  const message = [...whole.message].slice(0, SHORT_MESSAGE).join("");
+  return [whole, { ...whole, message, data: null }].map((stored) => {
+    const body_base64 = toBase64(`${MARKER}${JSON.stringify(stored)}\n`);
     return { response: { status: 200, headers: HEADERS, body_base64 } };
   });
 }
 
-/** The stored error, as its own class if the policy lists that, else as a `FinalError`. */
-export function rebuild(body: string, { finalOn }: Policy): Error {
-  const { type, message, data, classes, attributes } = JSON.parse(body.slice(1)) as Stored;
+export function rebuild(stored: Stored, replayed: boolean, rule?: ErrorRule): FinalError {
+  const { type, message, data, classes, attributes } = stored;
   if (typeof type !== "string" || typeof message !== "string") {
     throw new TypeError("not a stored error");
   }
-  const generic = Object.assign(new FinalError(message, { type, data }), { replayed: true });
-  const names: unknown[] = Array.isArray(classes) ? classes : [type];
-  const [kind] = names.flatMap((name) => listed(finalOn).filter((it) => it.name === name));
-  if (!kind) return generic;
-  const isFinal = isFinalClass(kind);
-  const error = isFinal ? generic : new Error(message, { cause: generic });
-  // The constructor's parameters are unknown, so it is not called.
-  Object.setPrototypeOf(error, kind.prototype as object);
-  const members = { ...((isFinal ? attributes : data) as object) };
-  return Object.defineProperties(error, Object.getOwnPropertyDescriptors(members));
+  const error = new FinalError(message, { type, data });
+  shared.recordedClasses.set(error, Array.isArray(classes) ? classes : [type]);
+  // This test restores a listed subclass of `FinalError`.
+  for (const kind of listed(rule)) void (error instanceof kind);
+  return Object.assign(error, { name: attributes?.name ?? error.name, replayed });
 }
 
 export function listed(rule?: ErrorRule): readonly ErrorClass[] {
@@ -125,21 +114,6 @@ export function classesOf(value: unknown): ErrorClass[] {
   const prototype = typeof value === "object" && value && (Object.getPrototypeOf(value) as object);
   if (!prototype || !Object.getPrototypeOf(prototype)) return [];
   return [prototype.constructor as ErrorClass, ...classesOf(prototype)];
-}
-
-function isAttribute([name]: [string, unknown]): boolean {
-  return !["type", "data", "replayed"].includes(name);
-}
-
-/** Excludes the live objects of HTTP clients, whose request settings contain credentials. */
-function isPlain(value: unknown, parents: unknown[] = []): boolean {
-  if (typeof value !== "object" || value === null) {
-    return !["function", "symbol", "bigint"].includes(typeof value);
-  }
-  const isData = Array.isArray(value) || value instanceof Date || !classesOf(value).length;
-  const isShallow = parents.length < 16 && !parents.includes(value);
-  const path = [...parents, value];
-  return isData && isShallow && Object.values(value).every((it) => isPlain(it, path));
 }
 
 function orNull(value: unknown): unknown {

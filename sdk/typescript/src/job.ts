@@ -1,8 +1,8 @@
 /** A claim for a function call, and the storage of its outcome. */
 
 import { warnIfMinified } from "./bundles.js";
-import { refusalOfResult, refusalOfWork } from "./deferred.js";
 import {
+  type FinalError,
   LeaseLostError,
   NotRecordedError,
   NotReplayableError,
@@ -12,18 +12,20 @@ import {
 import {
   checkPolicy,
   classify,
+  finalErrorOf,
   listed,
   MARKER,
   type Policy,
   rebuild,
-  refusalError,
   responses,
+  type Stored,
 } from "./failures.js";
 import { fromBase64, jsonForm } from "./json.js";
 import { type Key, spellings } from "./keys.js";
 import type { Grant, Lease } from "./lease.js";
 import { stringify } from "./payload.js";
 import { type Protocol, withLease } from "./protocol.js";
+import { dataOf, refusalOfWork } from "./results.js";
 import {
   ambient,
   checkDeclared,
@@ -35,7 +37,6 @@ import {
   type Scope,
   seal,
 } from "./scope.js";
-import { warnOnce } from "./warnings.js";
 
 /** Durations are milliseconds, or text such as "2m". They override the operation's settings. */
 export interface RunOptions extends Policy {
@@ -45,6 +46,8 @@ export interface RunOptions extends Policy {
   subAccount?: string[];
   /** The journal in which the work begins its attempt. `journal = "required"` needs it. */
   journal?: DeclaredJournal;
+  /** Declares that the work writes nothing in the transaction step around this run. */
+  outsideTransaction?: boolean;
 }
 
 /** Converts results. The first caller, like a replay, gets the result of `decode`. */
@@ -74,12 +77,16 @@ interface Replay {
 
 type Done = { result: PromiseSettledResult<unknown>[] } | { other: Replay };
 
-/** A result, and what its serializer has returned or thrown. */
-type Encoded = { result: unknown } & ({ form: unknown } | { cause: unknown });
+/** A result, and the JSON form of what its serializer has returned. */
+interface Encoded {
+  result: unknown;
+  json: unknown;
+}
 
 type Verdict =
   | { effect: "result"; encoded: Encoded }
-  | { effect: ReturnType<typeof classify>; error: unknown };
+  | { effect: "final"; error: FinalError }
+  | { effect: "release" | "unknown"; error: unknown };
 
 const OMITTED = { response: { status: 200, body_omitted: true } };
 const UNCHANGED: Serializer<unknown> = { encode: (it) => it, decode: (it: unknown) => it };
@@ -101,7 +108,7 @@ export async function runJob(
   checkPolicy(options);
   checkDeclared(options.journal);
   warnIfMinified(listed(options.finalOn));
-  warnIfInTransaction(operation);
+  if (!options.outsideTransaction && !protocol.isInMemory) checkNoTransaction(operation);
   const { serializer = UNCHANGED } = options;
   if (typeof serializer.encode !== "function" || typeof serializer.decode !== "function") {
     throw new TypeError("a serializer needs the methods encode and decode");
@@ -139,14 +146,13 @@ export async function runJob(
 }
 
 /** No driver shows its transactions to other code, so only those of a journal can be seen. */
-function warnIfInTransaction(operation: string): void {
+function checkNoTransaction(operation: string): void {
   const step = ambient.transactionStep();
   if (step === undefined) return;
-  warnOnce(
-    `the operation "${operation}" runs inside the transaction of the step "${step}". A rollback ` +
-      "would undo the work's writes there, while every retry gets its stored result; let the " +
-      "work commit its own transaction, or make it a step of the journal",
-    `transaction ${operation}`,
+  throw new TypeError(
+    `the operation "${operation}" cannot run inside the transaction of the step "${step}", whose ` +
+      "rollback would undo the work's writes while every retry gets its result; run it after " +
+      "that step, or pass outsideTransaction: true if the work writes nothing there",
   );
 }
 
@@ -156,22 +162,14 @@ async function perform(
   policy: Policy,
   serializer: Serializer<unknown>,
 ): Promise<unknown> {
-  const encoded = await runWork(lease, work, policy, serializer);
-  const { result } = encoded;
-  const completions: object[] = [];
-  let value: unknown;
+  const { result, json } = await runWork(lease, work, policy, serializer);
+  await store(lease, [{ json }], result);
   try {
-    if ("cause" in encoded) throw encoded.cause;
-    const json = jsonForm(encoded.form);
-    completions.push({ json });
     // The first caller gets the same value as a replay: strings for dates, null for undefined.
-    value = serializer.decode(jsonForm(json));
+    return serializer.decode(json);
   } catch (cause) {
-    await store(lease, completions, result);
-    throw new SerializationError(result, cause);
+    throw undecodable(cause);
   }
-  await store(lease, completions, result);
-  return value;
 }
 
 /** Runs the work and finishes its attempt, if it began one. Reports and throws any failure. */
@@ -187,7 +185,7 @@ async function runWork(
   const start = async (): Promise<unknown> => await ambient.enter(scope, () => work(lease.grant));
   let verdict = await start().then(
     (result) => judge(result, serializer),
-    (error: unknown): Verdict => ({ effect: classify(error, policy), error }),
+    (error: unknown) => judgeFailure(error, policy),
   );
   jobScopes.delete(lease.grant);
 
@@ -195,32 +193,30 @@ async function runWork(
   const thrown = "error" in verdict ? verdict.error : undefined;
   const ending = scope.attempt?.end(isKnown ? 200 : 500, verdict.effect === "final", thrown);
   const { marker, failure } = ending ? await ending : {};
-  const isStrict = isRequired(scope.header);
-  lease.marker = isStrict && seal(scope) ? NOT_BEGUN : marker;
+  lease.marker = isRequired(scope.header) && seal(scope) ? NOT_BEGUN : marker;
   if (isKnown && failure) verdict = { effect: "unknown", error: failure };
   if (verdict.effect === "result") return verdict.encoded;
 
   const { effect, error } = verdict;
-  if (effect === "final") await store(lease, responses(error, isStrict), error);
+  if (effect === "final") await store(lease, responses(error), error);
   // Once an attempt has begun, another of its steps may have had an effect.
   else await (effect === "release" && !scope.attempt ? lease.release() : lease.reportUnknown());
   throw error;
 }
 
-/** Deferred work leaves the outcome unknown, whatever the rules say about a `TypeError`. */
-async function judge(result: unknown, serializer: Serializer<unknown>): Promise<Verdict> {
-  let encoded: Encoded;
+function judge(result: unknown, serializer: Serializer<unknown>): Verdict {
   try {
-    encoded = { result, form: serializer.encode(result) };
+    const json = jsonForm(dataOf(result, serializer.encode(result)));
+    return { effect: "result", encoded: { result, json } };
   } catch (cause) {
-    encoded = { result, cause };
+    const isNamed = cause instanceof SerializationError;
+    return { effect: "unknown", error: isNamed ? cause : new SerializationError(result, cause) };
   }
+}
 
-  // A serializer that has failed may have drained only a part of a generator.
-  const refusal = await refusalOfResult("form" in encoded ? encoded.form : result);
-  if (!refusal) return { effect: "result", encoded };
-  const options = "cause" in encoded ? { cause: encoded.cause } : {};
-  return { effect: "unknown", error: refusalError(refusal, options) };
+function judgeFailure(error: unknown, policy: Policy): Verdict {
+  const effect = classify(error, policy);
+  return effect === "final" ? { effect, error: finalErrorOf(error) } : { effect, error };
 }
 
 /** Completes the key with the first of `completions` that is small enough, or without a body. */
@@ -242,12 +238,15 @@ function replay({ response }: Replay, policy: Policy, serializer: Serializer<unk
   try {
     const body = fromBase64(response.body_base64);
     if (!body.startsWith(MARKER)) return serializer.decode(JSON.parse(body || "null"));
-    final = rebuild(body, policy);
+    final = rebuild(JSON.parse(body.slice(1)) as Stored, true, policy.finalOn);
   } catch (cause) {
-    const message = "the work already ran, but its result cannot be decoded";
-    throw new NotReplayableError(message, { cause });
+    throw undecodable(cause);
   }
   throw final;
+}
+
+function undecodable(cause: unknown): NotReplayableError {
+  return new NotReplayableError("the work has run, but its result cannot be decoded", { cause });
 }
 
 function hasCode(error: unknown, code: string): boolean {

@@ -2,23 +2,21 @@
 
 import type { ServerResponse } from "node:http";
 
-import type { ErrorClass } from "./failures.js";
 import { type Adapter, callPools, type Connection, type Pool } from "./journal/core/adapter.js";
 import { findAttempt } from "./journal/core/ambient.js";
 import { Attempt } from "./journal/core/attempt.js";
 import { currentScope } from "./journal/core/context.js";
 import { Database, type Loaded, type StepKind } from "./journal/core/database.js";
-import { JournalError, warn } from "./journal/core/errors.js";
+import { JournalError } from "./journal/core/errors.js";
 import { identify, providerKey } from "./journal/core/header.js";
 import * as sql from "./journal/core/statements.js";
-import { checkRules, type Settings } from "./journal/core/step.js";
+import type { Settings } from "./journal/core/step.js";
 import { createTables } from "./journal/core/tables.js";
 import { encodeResult } from "./journal/core/values.js";
 import { announceBeginning, noteBeginning, noteHeader } from "./journal/hosts/context.js";
 import { HOST } from "./journal/hosts/libraries.js";
 import { pgAdapter } from "./journal/hosts/pg.js";
 import { mark } from "./journal/hosts/server.js";
-import { COPIER } from "./journal/legacy/copies.js";
 import type { Json } from "./json.js";
 import type { Grant } from "./lease.js";
 import { isRequired, jobScopes, JOURNAL, type Scope, scopeOf } from "./scope.js";
@@ -44,8 +42,6 @@ export type {
   TransactionOptions,
 } from "./journal/core/step.js";
 
-const HOSTED = { host: HOST, copier: COPIER };
-
 export interface JournalOptions {
   /**
    * A second pool or adapter for the same database, which transactions `withCalls` need. It records
@@ -60,8 +56,6 @@ export interface JournalOptions {
   idleTimeoutMs?: number;
   /** How long a statement waits for a pool that makes no progress at all; 5 s by default. */
   poolTimeoutMs?: number;
-  /** The `errorClasses` of every step. */
-  errorClasses?: readonly ErrorClass[];
   /**
    * Operators see the steps of an unfinished request, with provider keys and the types of errors.
    * This adds the beginnings of results and error messages, which the cluster stores.
@@ -90,7 +84,7 @@ export interface JournalRecord {
  * Once the process has received a journal, code that has no attempt needs `unrecorded`.
  */
 export function currentAttempt<C = unknown>(journal?: Journal<C>): Attempt<C> {
-  return findAttempt<C>(HOST) ?? journal?.unrecorded() ?? new Attempt(HOSTED);
+  return findAttempt<C>(HOST) ?? journal?.unrecorded() ?? new Attempt({ host: HOST });
 }
 
 /**
@@ -104,13 +98,12 @@ export class Journal<C = Connection> {
 
   /** Takes a `Pool` of `pg`, or an adapter such as `prismaAdapter(prisma)`. */
   constructor(source: Pool<C> | Adapter<C>, options: JournalOptions = {}) {
-    const { idleTimeoutMs = 10_000, poolTimeoutMs = 5000, errorClasses = [] } = options;
+    const { idleTimeoutMs = 10_000, poolTimeoutMs = 5000 } = options;
     for (const [name, value] of Object.entries({ idleTimeoutMs, poolTimeoutMs })) {
       if (!Number.isInteger(value) || value < 1) {
         throw new TypeError(`${name} must be a positive integer`);
       }
     }
-    checkRules({ errorClasses });
     this.#database = new Database(HOST, adapterOf(source), idleTimeoutMs, poolTimeoutMs);
 
     const { callPool = callPools.get(source), reportDetails } = options;
@@ -120,7 +113,7 @@ export class Journal<C = Connection> {
       throw new TypeError("callPool must be a second pool for the journal's database");
     }
     const database = this.#database;
-    this.#settings = { ...HOSTED, database, callDatabase, errorClasses, reportDetails };
+    this.#settings = { host: HOST, database, callDatabase, reportDetails };
   }
 
   /**
@@ -218,8 +211,7 @@ export class Journal<C = Connection> {
 
   /** Records the result of a blocked step that took effect. The journal must be closed. */
   async resolve(request: string, step: string, result: unknown): Promise<void> {
-    const text = encodeResult(HOST, result, step, (_, warning) => warn(warning));
-    await this.#repair(request, sql.RECORD, step, text);
+    await this.#repair(request, sql.RECORD, step, encodeResult(HOST, result));
   }
 
   /**

@@ -8,8 +8,8 @@ type Omitted = undefined | symbol | Function;
 type Opaque = ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | ArrayBuffer;
 
 /**
- * A result of type `T` after a trip through JSON: a `Date` is a string, a `Map` is empty, and an
- * instance has no methods. Only a journal's steps can return a `bigint`.
+ * A result of type `T` after a trip through JSON: a `Date` is a string, and an instance has no
+ * methods. Only a journal's steps can return a `bigint`.
  */
 export type Jsonified<T> = unknown extends T
   ? T

@@ -44,7 +44,7 @@ export interface Claimed {
   token: string;
   attempt_no: number;
   lease_expires_in_ms: number;
-  lease_ms?: number;
+  lease_ms: number;
   handle?: string;
   journal?: string;
   headers?: [string, string][];
@@ -144,8 +144,7 @@ export class Lease {
   }
 
   async #renew(interval: number): Promise<void> {
-    // Older servers report only the remaining lease.
-    const lease = `${this.claimed.lease_ms ?? Math.max(this.claimed.lease_expires_in_ms, 2000)}ms`;
+    const lease = `${this.claimed.lease_ms}ms`;
     // The short deadline leaves time to try another endpoint.
     const deadline = performance.now() + Math.max(interval, 1000);
     try {

@@ -10,8 +10,7 @@ export function stringify(value: unknown): string {
 
 function describe(value: unknown): unknown {
   if (typeof value !== "object" || value === null) return value;
-  // Unlike `instanceof`, the tag also identifies objects of another realm.
-  const tag = Object.prototype.toString.call(value).slice(8, -1);
+  const tag = tagOf(value);
   if (tag === "Map" || tag === "Set") {
     return { [`$${tag}`]: sorted(value as Iterable<unknown>, canonical) };
   }
@@ -19,12 +18,23 @@ function describe(value: unknown): unknown {
     // The values of a repeated name keep their order.
     return { [`$${tag}`]: sorted(value as Iterable<[string, unknown]>, ([name]) => name) };
   }
-  const isOpaque = tag === "Object" ? hasGetter(value) : !FAITHFUL.test(tag);
-  if (isOpaque && !Object.keys(value).length) {
+  if (isOpaque(value)) {
     const type = value.constructor?.name || tag;
     throw new TypeError(`a payload cannot contain ${type}; convert it, or give it a toJSON method`);
   }
   return value;
+}
+
+/** Whether the object has content, of which its JSON form shows nothing. */
+export function isOpaque(value: object): boolean {
+  if (Object.keys(value).length) return false;
+  const tag = tagOf(value);
+  return tag === "Object" ? hasGetter(value) : !FAITHFUL.test(tag);
+}
+
+/** Unlike `instanceof`, the tag also identifies objects of another realm. */
+export function tagOf(value: unknown): string {
+  return Object.prototype.toString.call(value).slice(8, -1);
 }
 
 function sorted<T>(items: Iterable<T>, by: (item: T) => string): T[] {

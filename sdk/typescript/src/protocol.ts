@@ -15,8 +15,10 @@ export interface Protocol {
   timeoutMs: number;
   requestTimeoutMs: number;
   recovery: Recovery;
-  /** The jobs and requests for which `close` waits. A client of 0.10.0 has none. */
-  running?: Running;
+  /** The jobs and requests for which `close` waits. */
+  running: Running;
+  /** No record outlasts the process. */
+  isInMemory?: boolean;
   /** Set for a batch. */
   pacer?: Pacer;
 }
@@ -145,16 +147,13 @@ async function attempt(
   }
 }
 
-/** A server's own shutdown does not wait for a request whose client has left, so `close` must. */
-export function track<T>({ running }: Protocol, start: () => Promise<T>): Promise<T> {
-  return running ? running.track(start) : start();
-}
-
-/** Waits for the outcomes of the work now running, and for the release of unused claims. */
-export async function drain({ recovery, running, requestTimeoutMs }: Protocol): Promise<void> {
+/** Waits for the release of unused claims, and for the work that `ended` stands for. */
+export async function drain(
+  { recovery, requestTimeoutMs }: Protocol,
+  ended: Promise<void> = Promise.resolve(),
+): Promise<void> {
   const deadline = performance.now() + 2 * requestTimeoutMs;
   const release = (): Promise<void> => recovery.wait(undefined, deadline).catch(() => undefined);
-  const ended = Promise.allSettled(running?.others() ?? []);
 
   // Work that outlasts the deadline must not cost the unused claims their chance.
   await Promise.all([release(), until(deadline, ended)]);

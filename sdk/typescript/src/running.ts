@@ -31,12 +31,25 @@ function disableStorage(): void {
   }
 }
 
+function liveEnclosing(): Execution[] {
+  return (enclosing?.getStore() ?? []).filter(({ hasEnded }) => !hasEnded);
+}
+
 export class Running {
   readonly #executions = new Set<Execution>();
+  isClosed = false;
 
+  /** Whether the caller must start no execution. Running work may need one in order to finish. */
+  get refuses(): boolean {
+    // Without a storage, any caller may be running work.
+    const mayBeNested = enclosing ? liveEnclosing().length > 0 : activeCount > 0;
+    return this.isClosed && !mayBeNested;
+  }
+
+  /** A server's own shutdown does not wait for a request whose client has left, so `close` must. */
   track<T>(start: () => Promise<T>): Promise<T> {
     const execution: Execution = {};
-    const outer = (enclosing?.getStore() ?? []).filter(({ hasEnded }) => !hasEnded);
+    const outer = liveEnclosing();
     this.#executions.add(execution);
     activeCount++;
 
@@ -49,8 +62,15 @@ export class Running {
     });
   }
 
+  /** Waits for the other executions, including those that they start meanwhile. */
+  async othersEnded(): Promise<void> {
+    for (let ends = this.#others(); ends.length; ends = this.#others()) {
+      await Promise.allSettled(ends);
+    }
+  }
+
   /** Returns the ends that the caller can wait for, which excludes that of its own work. */
-  others(): Promise<unknown>[] {
+  #others(): Promise<unknown>[] {
     const own = this.#own();
     for (const execution of own) execution.hasClosed = true;
     const others = [...this.#executions].filter(({ hasClosed }) => !(own.length && hasClosed));

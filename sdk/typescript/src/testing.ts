@@ -7,7 +7,7 @@ import { byteLength, type Reply } from "./transport.js";
 
 const KEY_MAX = 255;
 const SNAPSHOT_MAX = 64 << 10;
-const LEASE = { lease_expires_in_ms: 86_400_000 };
+const LEASE = { lease_ms: 86_400_000, lease_expires_in_ms: 86_400_000 };
 
 interface Call {
   operation: string;
@@ -43,6 +43,7 @@ export class InMemoryClient extends Client {
         return Promise.resolve(Response.json(reply.body, { status: reply.status, headers }));
       },
     });
+    this.protocol.isInMemory = true;
   }
 }
 

@@ -41,7 +41,7 @@ async function violationIsFinal(it: Library): Promise<void> {
     for (const refund of ["💳", "second"]) {
       const attempt = await begin(it, header);
       const saved = attempt.transaction("save", save, { finalOn: isConstraintViolation });
-      await assert.rejects(saved, isConstraintViolation);
+      await assert.rejects(saved, FinalError);
       assert.equal(await attempt.call("refund", () => refund), "💳");
       assert.equal(await attempt.finish(409), "complete; effects");
     }
@@ -82,7 +82,13 @@ async function stalledWorkWritesNothingAfterATakeover(it: Library): Promise<void
 async function strayWriteIsRefused(it: Library, name: string): Promise<void> {
   const row = newRow();
   const write = async (db: unknown): Promise<void> => void (await it.insert(db, row));
-  const mistakes = [() => write(it.root), ...(name === "mysql2" ? [] : [() => it.hold(write)])];
+  const mistakes = [() => write(it.root), () => it.hold(write)];
+  if (name.startsWith("postgres")) {
+    mistakes.push(async () => {
+      const reserved = await (it.root as { reserve(): Promise<{ release(): void }> }).reserve();
+      await write(reserved).finally(() => reserved.release());
+    });
+  }
   for (const mistake of mistakes) {
     const attempt = await begin(it);
     await assert.rejects(attempt.transaction("save", mistake), /"save" writes outside/);
@@ -90,6 +96,16 @@ async function strayWriteIsRefused(it: Library, name: string): Promise<void> {
   }
   await (await begin(it)).call("log", () => write(it.root));
   assert.equal(await rowsOf(row), 1);
+}
+
+async function theLibrarysResultsAreRecorded(it: Library, name: string): Promise<void> {
+  const row = newRow();
+  const attempt = await begin(it);
+  await attempt.transaction("insert", (db) => it.insert(db, row));
+  await attempt.transaction("select", (db) => it.raw(db, "SELECT id, now() FROM payments LIMIT 1"));
+  // Prisma's method for raw statements always counts as a write.
+  if (name !== "prisma") await attempt.transaction("outside", () => it.raw(it.root, "SELECT 1"));
+  assert.deepEqual([await attempt.finish(201), await rowsOf(row)], ["complete", 1]);
 }
 
 async function savepointsBelongToTheStep(it: Library, name: string): Promise<void> {
@@ -295,7 +311,8 @@ const CHECKS: [(it: Library, name: string) => Promise<void>, string[]][] = [
   [violationIsFinal, []],
   [leftoverWorkCommitsNothing, []],
   [stalledWorkWritesNothingAfterATakeover, []],
-  [strayWriteIsRefused, ["pg", "postgres", "postgres3"]],
+  [strayWriteIsRefused, []],
+  [theLibrarysResultsAreRecorded, []],
   [savepointsBelongToTheStep, ["pg", "mysql2"]],
   [adapterRefusesATransaction, ["pg"]],
   [starvedPoolFailsAndLosesNoOutcome, []],

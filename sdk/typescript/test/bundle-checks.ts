@@ -1,4 +1,4 @@
-/** Copies of the package that esbuild has made. An argument adds the sources of 0.10.0. */
+/** Copies of the package that esbuild has made. */
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
@@ -17,15 +17,15 @@ type Copy = typeof import("oncegate") &
   typeof import("oncegate/testing") &
   Record<"Fraud" | "Stable", new () => Error>;
 
-const [endpoint, releasedSources] = process.argv.slice(2);
+const [endpoint] = process.argv.slice(2);
 const APPLICATION = `
   export class Fraud extends Error {}
   export class Stable extends Error { static name = "Stable" }
 `;
 
-function bundle(minify: boolean, root = "./node_modules/oncegate/dist"): Copy {
+function bundle(minify: boolean): Copy {
   const entries = ["index", "express", "journal", "testing"];
-  const exported = entries.map((name) => `export * from "${root}/${name}";`);
+  const exported = entries.map((name) => `export * from "./node_modules/oncegate/dist/${name}";`);
   const stdin = { contents: exported.join("\n") + APPLICATION, resolveDir: process.cwd() };
   const built = buildSync({ stdin, minify, bundle: true, platform: "node", write: false });
   const module = { exports: {} };
@@ -145,20 +145,6 @@ test("a listed class with a minified name causes one warning", async (context) =
   const client = new one.InMemoryClient();
   for (const { Stable } of [copy, other, one]) {
     const run = client.run("jobs", 1, 1, throwing(new Stable()), { finalOn: [Stable] });
-    await assert.rejects(run, Stable);
+    await assert.rejects(run, { name: "FinalError", type: "Stable" });
   }
 });
-
-if (releasedSources) {
-  test("the errors of 0.10.0 stay unknown, and its client still serves", async (context) => {
-    const old = bundle(false, releasedSources);
-    for (const kind of [old.NothingSent, old.FinalError]) {
-      assert.equal(await retryAfter(one, throwing(new kind())), "IndeterminateError");
-      assert.equal(await retryAfter(one, nested(old, new kind())), "IndeterminateError");
-    }
-    const client = new old.Client(endpoint, { apiKey: "dev" });
-    const [, retry] = await statusesAfter(context, client, nested(one, new old.NothingSent()));
-    assert.notEqual(retry, 201);
-    assert.deepEqual(await statusesAfter(context, client, async () => 1), [201, 201]);
-  });
-}

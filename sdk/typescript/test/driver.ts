@@ -22,6 +22,7 @@ interface Command {
   expression?: string;
   items?: [KeySpec, unknown][];
   detailed?: boolean;
+  closed?: boolean;
 }
 
 interface Action {
@@ -47,6 +48,7 @@ function parseKey(key: KeySpec): Key {
 function act(action: unknown): unknown {
   if (action === "fail") throw new Error("failed");
   if (action === "nothing sent") throw new NothingSent();
+  if (action === "unrecordable") return { id: 1, items: [{ charge: Promise.resolve() }] };
   const { final, nested } = (action ?? {}) as Action;
   if (final) throw new FinalError(final.message, final);
   return nested ? run(nested) : action;
@@ -71,10 +73,24 @@ async function itemWork(grant: Grant, payload: unknown): Promise<unknown> {
   return result;
 }
 
-function run({ operation, key, payload, expression, detailed }: Command): Promise<unknown> {
+function connect(): Client {
+  if (!endpoints) return new InMemoryClient();
+  return new Client(endpoints, { apiKey, timeoutMs: timeout * 1000 });
+}
+
+async function clientFor({ closed }: Command): Promise<Client> {
+  if (!closed) return client;
+  const other = connect();
+  await other.close();
+  return other;
+}
+
+async function run(command: Command): Promise<unknown> {
+  const { operation, key, payload, expression, detailed } = command;
+  const target = await clientFor(command);
   const value: unknown = expression ? runInThisContext(expression) : payload;
   const args = [operation, parseKey(key), value, work] as const;
-  return detailed ? client.execute(...args) : client.run(...args);
+  return detailed ? target.execute(...args) : target.run(...args);
 }
 
 function outcome(settled: PromiseSettledResult<unknown>, detailed?: boolean): object {
@@ -123,16 +139,15 @@ async function serve(): Promise<void> {
 }
 
 const [endpoints, apiKey, timeout] = await read<[string[] | null, string, number]>();
-const client = endpoints
-  ? new Client(endpoints, { apiKey, timeoutMs: timeout * 1000 })
-  : new InMemoryClient();
+const client = connect();
 for (let command: Command; (command = await read<Command>()).operation; ) {
   const { operation, items, detailed } = command;
   if (items) {
     const batch = items.map(([key, payload]) => ({ key: parseKey(key), payload }));
+    const target = await clientFor(command);
     const settled = detailed
-      ? await client.executeBatch(operation, batch, itemWork)
-      : await client.runBatch(operation, batch, itemWork);
+      ? await target.executeBatch(operation, batch, itemWork)
+      : await target.runBatch(operation, batch, itemWork);
     emit(settled.map((it) => outcome(it, detailed)));
   } else {
     emit(outcome((await Promise.allSettled([run(command)]))[0], detailed));

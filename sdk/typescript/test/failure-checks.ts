@@ -1,10 +1,11 @@
-/** Temporary failures, derived keys and the copies of errors, with real HTTP clients. */
+/** Temporary failures, derived keys and final errors, with real HTTP clients. */
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { after, test } from "node:test";
+import { inspect } from "node:util";
 
 import * as grpc from "@grpc/grpc-js";
 import axios from "axios";
@@ -52,18 +53,6 @@ async function staysOpen(
   return (await call(header, () => "again", rules)) === "again";
 }
 
-function inStep(error: Error, parameters = ""): Promise<unknown> {
-  return call(newHeader() + parameters, () => Promise.reject(error), { finalOn: [RangeError] });
-}
-
-/** Returns the error of a replay. */
-function inWorker(error: Error): Promise<unknown> {
-  const client = new InMemoryClient();
-  const run = (): Promise<never> =>
-    client.run("jobs", 1, 1, () => Promise.reject(error), { finalOn: [RangeError] });
-  return run().catch(run).catch((replayed: unknown) => replayed);
-}
-
 test("a temporary response is no result", async (context) => {
   const provider = createServer((req, res) => {
     const status = Number(req.url?.slice(1));
@@ -75,9 +64,9 @@ test("a temporary response is no result", async (context) => {
   for (const send of [fetch, lenient.get] as ((url: string) => unknown)[]) {
     assert.ok(await staysOpen(() => send(`${origin}/409`)));
     assert.ok(await staysOpen(() => send(`${origin}/503`), REQUIRED));
-    assert.ok(!(await staysOpen(() => send(`${origin}/503`))));
-    assert.ok(!(await staysOpen(() => send(`${origin}/402`), REQUIRED)));
   }
+  assert.ok(!(await staysOpen(() => lenient.get(`${origin}/503`))));
+  assert.ok(!(await staysOpen(() => lenient.get(`${origin}/402`), REQUIRED)));
   assert.ok(await staysOpen(() => axios.post(`${origin}/409`)));
   assert.ok(await staysOpen(() => ky.post(`${origin}/409`)));
   assert.ok(!(await staysOpen(() => ({ status: 503, headers: {} }), REQUIRED)));
@@ -214,101 +203,64 @@ test("the fetch wrapper derives its keys from the step", async (context) => {
   assert.notEqual(await keyOf("/", POST), await keyOf("/", POST));
 });
 
-test("steps and workers redact errors as in the shared vectors", async () => {
-  const { dropped, kept } = vectors<Record<string, string[]>>("redaction");
-  const fieldsOf = (names: string[]): object =>
-    Object.fromEntries(names.map((name) => [name, "x"]));
-  const all = fieldsOf([...dropped, ...kept]);
-
-  // The vectors have `headers`, as the error of an HTTP client does.
-  for (const copy of [inStep, inWorker]) {
-    const error = Object.assign(new RangeError(), all, { data: [all] });
-    const fields = { ...Object(await copy(error)), name: undefined };
-    assert.deepEqual(fields, { ...fieldsOf(kept), data: [fieldsOf(kept)], name: undefined });
-    assert.deepEqual(Object(await copy(new FinalError("", { data: all }))).data, all);
-  }
-});
-
-test("the application's own error keeps the fields that it kept in 0.5.0", async () => {
-  const needed = { client_secret: "pi_secret", remaining_tokens: 3 };
-  const error = Object.assign(new RangeError(), needed, { apiKey: "sk_1" });
-  for (const copy of [inStep, inWorker]) {
-    const { client_secret, remaining_tokens } = Object(await copy(error));
-    assert.deepEqual({ client_secret, remaining_tokens }, needed);
-  }
-
-  const redact = async (): Promise<void> =>
-    assert.equal(Object(await inStep(error, REQUIRED)).client_secret, undefined);
-  assert.match(await warningsOf(redact), /lacks client_secret, remaining_tokens, apiKey/);
-  assert.equal(await warningsOf(redact), "");
-});
-
-test("only the attempt that threw an error sees its listed names", async () => {
-  const pairs = vectors<Record<string, string[]>>("redaction").listed.map((it) => [it, "hidden"]);
-  const fields = Object.fromEntries(pairs);
-  const error = Object.assign(new RangeError(), fields, { deep: [{ fields }], pairs });
-
-  // Under the second rule, the copy is a FinalError.
-  for (const rule of [{ finalOn: [RangeError] }, ALWAYS]) {
-    const header = newHeader();
-    const first = Object(await call(header, () => Promise.reject(error), rule));
-    for (const [name, value] of Object.entries(error)) assert.deepEqual(first[name], value);
-
-    const replayed = await call(header, () => "again", rule);
-    assert.ok(replayed instanceof Error);
-    const stored = [replayed, await journal.inspect(header), await inWorker(first)];
-    assert.doesNotMatch(JSON.stringify(stored), /hidden/);
-  }
-});
-
-test("a provider's response keeps what 3-D Secure needs", async (context) => {
-  const body = { error: { type: "card_error", payment_intent: { client_secret: "pi_secret" } } };
-  const headers = { "content-type": "application/json", "set-cookie": "session=private" };
+test("nothing of an error that a rule matches is stored or thrown", async (context) => {
+  const body = { error: { type: "card_error", message: "hidden", code: "hidden" } };
+  const headers = { "content-type": "application/json", "set-cookie": "session=hidden" };
   const provider = createServer((_, res) => res.writeHead(402, headers).end(JSON.stringify(body)));
   const origin = await listen(context, provider);
+  const failures: Record<string, () => Promise<unknown>> = {
+    StripeCardError: () => stripeAt(origin).refunds.create(),
+    AxiosError: () => axios.post(origin, "hidden"),
+    DatabaseError: () => pool.query("SELECT $1::int", ["hidden"]),
+  };
 
-  const ofStripe = Object(await call(newHeader(), () => stripeAt(origin).refunds.create(), ALWAYS));
-  const ofAxios = Object(await call(newHeader(), () => axios.post(origin), ALWAYS));
-  assert.deepEqual(ofStripe.payment_intent, body.error.payment_intent);
-  assert.deepEqual(ofAxios.response.data, body);
-  assert.doesNotMatch(JSON.stringify([ofStripe, ofAxios]), /session=private/);
-});
-
-test("an error keeps its class when the next build swaps the minified names", async () => {
-  class a extends Error {}
-  class b extends Error {}
-  const rules: ((first: typeof a, second: typeof a) => StepOptions)[] = [
-    (first, second) => ({ finalOn: [first, second] }),
-    (first, second) => ({ finalOn: (error) => error instanceof first || error instanceof second }),
-  ];
-  for (const rule of rules) {
+  for (const [type, fail] of Object.entries(failures)) {
     const header = newHeader();
-    assert.ok((await call(header, () => Promise.reject(new b()), rule(a, b))) instanceof b);
-    assert.ok((await call(header, assert.fail, rule(b, a))) instanceof a);
-  }
-});
-
-test("a plain FinalError is stored alike, whether or not a rule has it copied", async () => {
-  class Declined extends FinalError {}
-  const data = { client_secret: "pi_secret", cents: 10n };
-  for (const error of [new FinalError(), new Declined("no", { data })]) {
-    const seen = [];
-    for (const options of [{}, { errorClasses: [RangeError] }]) {
-      const header = newHeader();
-      const first = await call(header, () => Promise.reject(error), options);
-      const replayed = await call(header, assert.fail, options);
-      assert.ok(first instanceof error.constructor && replayed instanceof error.constructor);
-      seen.push([first, replayed, (await journal.inspect(header))?.steps[0].error]);
+    const client = new InMemoryClient();
+    for (const replayed of [false, true]) {
+      const ofWorker = await client.run("jobs", 1, 1, fail, ALWAYS).catch((error) => error);
+      for (const error of [await call(header, fail, ALWAYS), ofWorker]) {
+        assert.ok(error instanceof FinalError && error.constructor === FinalError);
+        assert.deepEqual({ ...error }, { name: "FinalError", type, data: null, replayed });
+        assert.doesNotMatch(inspect(error), /hidden/);
+      }
     }
-    assert.deepEqual(seen[0], seen[1]);
+    assert.doesNotMatch(JSON.stringify(await journal.inspect(header)), /hidden/);
   }
 });
 
-test("a copy that loses data is logged at once", async () => {
-  const error = Object.assign(new RangeError(), { reasons: new Set(["fraud"]) });
-  const fail = (): Promise<unknown> =>
-    call(newHeader(), () => Promise.reject(error), { finalOn: [RangeError] });
-  assert.match(await warningsOf(fail), /loses data in reasons; throw a FinalError/);
+test("a row with a copied error opens as a FinalError", async () => {
+  const header = newHeader();
+  await call(header, () => Promise.reject(new RangeError()), ALWAYS);
+  const copy = { type: "RangeError", message: "no", classes: ["RangeError", "Error"], data: {} };
+  const update = "UPDATE oncegate_steps SET error = $1 WHERE journal_key = $2";
+  await pool.query(update, [JSON.stringify(copy), header.split('"')[1]]);
+
+  const error = await call(header, assert.fail, { finalOn: [RangeError] });
+  assert.ok(error instanceof FinalError);
+  assert.deepEqual([error.type, error.message], ["RangeError", "no"]);
+});
+
+test("the application's FinalError keeps its class, name and data under any rule", async () => {
+  class Declined extends FinalError {
+    override name = "Declined";
+  }
+  const data = { client_secret: "pi_secret", cents: 10n };
+  for (const options of [{}, ALWAYS]) {
+    const header = newHeader();
+    for (const replayed of [false, true]) {
+      const error = await call(header, () => Promise.reject(new Declined("no", { data })), options);
+      assert.ok(error instanceof Declined);
+      assert.deepEqual({ ...error }, { name: "Declined", type: "Declined", data, replayed });
+      assert.equal(error.message, "no");
+    }
+  }
+});
+
+test("a FinalError whose data is too large stays final", async () => {
+  const error = new FinalError("no", { data: "é".repeat(20_000) });
+  const copy = Object(await call(newHeader(), () => Promise.reject(error), {}));
+  assert.deepEqual([copy.message, copy.data], ["no", null]);
 });
 
 test("a transaction neither hides nor repeats a call that it no longer makes", async () => {

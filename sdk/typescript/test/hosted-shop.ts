@@ -18,7 +18,7 @@ const { PORT, ONCEGATE_URL = "", PROVIDER_URL = "" } = process.env;
 const TIMEOUT_MS = Number(process.env.TIMEOUT_MS);
 
 const client = new Client(ONCEGATE_URL, { apiKey: "dev" });
-const middleware = idempotency(client, { caller: () => "alice", legacyRecords: false });
+const middleware = idempotency(client, { caller: () => "alice" });
 
 async function pay(order: unknown): Promise<unknown> {
   const response = await fetch(PROVIDER_URL, { method: "POST", body: JSON.stringify(order) });

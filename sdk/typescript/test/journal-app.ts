@@ -6,7 +6,7 @@ import type { AddressInfo } from "node:net";
 import { text as readText } from "node:stream/consumers";
 
 import express from "express";
-import { Client, type Grant, NothingSent } from "oncegate";
+import { Client, FinalError, type Grant, NothingSent } from "oncegate";
 import { idempotency } from "oncegate/express";
 import { type Attempt, currentAttempt, Journal, withJournal } from "oncegate/journal";
 
@@ -48,7 +48,7 @@ interface Command {
 
 class Declined extends Error {
   constructor(readonly code: string) {
-    super("declined");
+    super(`declined: ${code}`);
   }
 }
 
@@ -87,7 +87,8 @@ async function follow(id: string, plan: Plan, attempt: Attempt<unknown>): Promis
     const effect = async (key?: string): Promise<unknown> => {
       const call = { run, name, key };
       if (step.raw) {
-        return fetch(`${CONTROL_URL}/effect`, { method: "POST", body: JSON.stringify(call) });
+        const { default: axios } = await import("axios");
+        return axios.post(`${CONTROL_URL}/effect`, call, { validateStatus: null, proxy: false });
       }
       const result = await control("/effect", call);
       return result === "unrecordable" ? Symbol() : result;
@@ -119,8 +120,8 @@ async function follow(id: string, plan: Plan, attempt: Attempt<unknown>): Promis
       try {
         results[step.name] = await perform(step, attempt);
       } catch (error) {
-        if (step.undo && error instanceof Declined) {
-          results[step.name] = { declined: error.code };
+        if (step.undo && (error instanceof Declined || error instanceof FinalError)) {
+          results[step.name] = { declined: true };
           return inOrder(step.undo);
         }
         if (!plan.catch) throw error;

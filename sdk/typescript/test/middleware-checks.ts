@@ -6,12 +6,15 @@ import { once } from "node:events";
 import { createServer, request } from "node:http";
 import { createRequire } from "node:module";
 import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import express, { type ErrorRequestHandler, type Express, type RequestHandler } from "express";
-import { Client, NothingSent } from "oncegate";
+import { Client, NothingSent, UnavailableError } from "oncegate";
 import { idempotency, releaseUnsent } from "oncegate/express";
+import { type Adapter, Journal } from "oncegate/journal";
 
-import { type Invoke, lambda } from "./lambda.js";
+import { lambda } from "./lambda.js";
+import { restarting } from "./restarting.js";
 import { gate, listen } from "./support.js";
 
 const timeout = createRequire(import.meta.url)("connect-timeout");
@@ -62,7 +65,7 @@ for (const answer of ["at once", "after the claim", "never"]) {
   test(`a timeout during the claim is answered ${answer}: the retry pays once`, async (context) => {
     let payments = 0;
     const { layer, fired } = firstTimesOut();
-    const client = clientWith(() => fired);
+    const { guard, restart } = restarting(() => clientWith(() => fired));
     const answered = gate();
     // eslint-disable-next-line @typescript-eslint/no-unused-vars -- Express counts the parameters
     const onError: ErrorRequestHandler = (_error, _req, res, _next) => {
@@ -71,15 +74,15 @@ for (const answer of ["at once", "after the claim", "never"]) {
         answered.open();
       };
       if (answer === "at once") respond();
-      else void client.close().then(respond);
+      else void restart().then(respond);
     };
-    const app = newApp().use(layer, guard(client));
+    const app = newApp().use(layer, guard);
     app.post("/pay", (_, res) => res.status(201).json(++payments)).use(onError);
     const send = await serve(context, app);
 
     assert.equal((await send()).status, 503);
     await answered.opened;
-    await client.close();
+    await restart();
     assert.deepEqual([await (await send()).text(), await (await send()).text()], ["1", "1"]);
   });
 }
@@ -154,19 +157,19 @@ for (const [status, expected] of [[303, 303], [402, 402], [429, 409], [503, 409]
 }
 
 test("a response past the middleware leaves the outcome unknown", async (context) => {
-  const client = clientWith();
+  const { guard, restart } = restarting(clientWith);
   const app = newApp().use((_, res, next) => {
     const { writeHead, end } = res;
     res.locals.giveUp = (): unknown => end.call(writeHead.call(res, 503), "late", "utf8");
     next();
   });
-  app.use(guard(client), (_, res) => {
+  app.use(guard, (_, res) => {
     res.locals.giveUp();
     if (!res.headersSent) res.sendStatus(201);
   });
   const send = await serve(context, app);
   assert.equal((await send()).status, 503);
-  await client.close();
+  await restart();
   assert.match(await (await send()).text(), /outcome-indeterminate/);
 });
 
@@ -204,8 +207,9 @@ for (const [method, path, hasKey] of [
 
 test("an answered request runs once for its key", { timeout: 20_000 }, async (context) => {
   let runs = 0;
-  const [client, errors] = [clientWith(), [] as unknown[]];
-  const app = newApp().use(express.json(), acknowledge, guard(client), (_, res) => {
+  const errors: unknown[] = [];
+  const { guard, restart } = restarting(clientWith);
+  const app = newApp().use(express.json(), acknowledge, guard, (_, res) => {
     runs++;
     void setImmediate(() => res.end());
   });
@@ -215,41 +219,64 @@ test("an answered request runs once for its key", { timeout: 20_000 }, async (co
 
   for (let delivery = 0; delivery < 2; delivery++) {
     await send();
-    await client.close();
+    await restart();
   }
   assert.deepEqual([runs, errors], [1, []]);
 });
 
-test("an earlier 503 leaves the key to the retry", { timeout: 20_000 }, async (context) => {
-  let [requests, payments] = [0, 0];
-  const client = clientWith();
+for (const status of [400, 403, 404, 503]) {
+  test(`an earlier ${status} leaves the key to the retry`, { timeout: 20_000 }, async (context) => {
+    let isRejecting = true;
+    let payments = 0;
+    const { guard, restart } = restarting(clientWith);
+    const app = newApp().use(express.json(), (_, res, next) => {
+      if (isRejecting) res.sendStatus(status);
+      next();
+    });
+    app.use(guard, (_, res) => res.end(String(++payments)));
+    const send = await serve(context, app);
+
+    for (let retry = 0; retry < 2; retry++) {
+      assert.equal((await send()).status, status);
+      await restart();
+    }
+    assert.equal(payments, 0);
+    isRejecting = false;
+    assert.deepEqual([await (await send()).text(), payments], ["1", 1]);
+  });
+}
+
+test("after an earlier 403, only a request without a key is passed on", async (context) => {
+  const handled: unknown[] = [];
+  const { guard, restart } = restarting(clientWith);
   const app = newApp().use(express.json(), (_, res, next) => {
-    if (++requests === 1) res.sendStatus(503);
+    res.sendStatus(403);
     next();
   });
-  app.use(guard(client), (_, res) => res.end(String(++payments)));
-  const send = await serve(context, app);
-
-  assert.equal((await send()).status, 503);
-  await client.close();
-  assert.deepEqual([await (await send()).text(), payments], ["1", 1]);
+  app.use(guard, (req) => void handled.push(req.get("idempotency-key")));
+  const origin = await listen(context, createServer(app));
+  for (const headers of [{ "idempotency-key": randomUUID() }, undefined]) {
+    await fetch(`${origin}/shadow`, { method: "POST", headers });
+    await restart();
+  }
+  assert.deepEqual(handled, [undefined]);
 });
 
 test("a response during the claim abandons the request", async (context) => {
   let runs = 0;
   let answer: (() => unknown) | undefined;
-  const client = clientWith(() => answer?.());
+  const { guard, restart } = restarting(() => clientWith(() => answer?.()));
   const app = newApp().use((req, res, next) => {
     answer = req.query.late ? () => res.headersSent || res.sendStatus(503) : undefined;
     next();
   });
-  app.use(guard(client), (_, res) => res.status(201).json(++runs));
+  app.use(guard, (_, res) => res.status(201).json(++runs));
   const origin = await listen(context, createServer(app));
 
   const keyed = { "idempotency-key": randomUUID() };
   for (const headers of [{}, keyed]) {
     assert.equal((await fetch(`${origin}/pay?late=1`, { method: "POST", headers })).status, 503);
-    await client.close();
+    await restart();
   }
   assert.equal(runs, 0);
 });
@@ -283,18 +310,66 @@ test("close waits for work, but not beyond its limit", async () => {
   await job;
 });
 
-test("close does not wait for later work", { timeout: 20_000 }, async () => {
-  // A wait for the limit would outlast the test.
+test("a closed client serves only nested runs, and waits for them", async () => {
   const client = new Client(endpoint, { apiKey: "dev", requestTimeoutMs: 15_000 });
-  const [earlierMayEnd, laterMayEnd] = [gate(), gate()];
-  const earlier = client.run("jobs", randomUUID(), 1, () => earlierMayEnd.opened);
+  const run = (work: () => unknown): Promise<unknown> => client.run("jobs", randomUUID(), 1, work);
+  const mayGoOn = gate();
+  let nested: Promise<unknown> | undefined;
+  const earlier = run(async () => {
+    await mayGoOn.opened;
+    nested = run(() => sleep(200, "paid"));
+  });
   const closed = client.close();
-  const later = client.run("jobs", randomUUID(), 1, () => laterMayEnd.opened);
+  await assert.rejects(run(assert.fail), UnavailableError);
 
-  earlierMayEnd.open();
-  await Promise.all([earlier, closed]);
-  laterMayEnd.open();
-  await later;
+  mayGoOn.open();
+  await closed;
+  assert.equal(await Promise.race([nested, sleep(0, "running")]), "paid");
+  await earlier;
+});
+
+test("a closed client refuses a request before its claim", async (context) => {
+  const calls: string[] = [];
+  const client = clientWith((path) => calls.push(path));
+  const send = await serve(context, newApp().use(guard(client), (_, res) => res.sendStatus(201)));
+  await client.close();
+  const response = await send();
+  assert.deepEqual([response.status, calls], [503, []]);
+  assert.match(await response.text(), /client is closed.*"executed":"no"/);
+});
+
+test("a closed client still serves a request that has been acknowledged", async (context) => {
+  let runs = 0;
+  const client = clientWith();
+  const app = newApp().use(express.json(), acknowledge, guard(client), (_, res) => {
+    runs++;
+    res.end();
+  });
+  await client.close();
+  await (await serve(context, app))();
+  await client.close();
+  assert.equal(runs, 1);
+});
+
+test("a run inside a transaction step must declare that it writes nothing there", async () => {
+  const adapter: Adapter<null> = {
+    dialect: "postgresql",
+    query: async () => ({ rows: [], rowCount: 0 }),
+    transaction: (work) => work(null),
+  };
+  const journal = new Journal(adapter);
+  const calls: string[] = [];
+  const client = clientWith((path) => calls.push(path));
+  const run = (options = {}): Promise<string> =>
+    client.run("jobs", randomUUID(), 1, () => "paid", options);
+
+  const refused = (await journal.beginHeader(null)).transaction("save", () => run());
+  await assert.rejects(refused, /"jobs".*"save".*outsideTransaction/);
+  assert.deepEqual(calls, []);
+
+  const attempt = await journal.beginHeader(null);
+  assert.equal(await attempt.call("pay", () => run()), "paid");
+  assert.equal(await attempt.transaction("save", () => run({ outsideTransaction: true })), "paid");
 });
 
 test("close waits for every chunk of a batch", { timeout: 60_000 }, async () => {
@@ -310,12 +385,18 @@ test("close waits for every chunk of a batch", { timeout: 60_000 }, async () => 
 
 test("close inside work or a handler waits only for other work", async (context) => {
   // A wait for the limit would outlast the test.
-  const client = new Client(endpoint, { apiKey: "dev", requestTimeoutMs: 600_000 });
+  const connect = (): Client => new Client(endpoint, { apiKey: "dev", requestTimeoutMs: 600_000 });
+  let client = connect();
   const close = (): Promise<void> => client.close();
   const run = (work: () => unknown): Promise<unknown> => client.run("jobs", randomUUID(), 1, work);
   await Promise.all([run(close), run(() => run(close))]);
-  await client.runBatch("jobs", [1, 2].map((payload) => ({ key: randomUUID(), payload })), close);
 
+  client = connect();
+  const items = [1, 2].map((payload) => ({ key: randomUUID(), payload }));
+  const outcomes = await client.runBatch("jobs", items, close);
+  assert.deepEqual(outcomes.map(({ status }) => status), ["fulfilled", "fulfilled"]);
+
+  client = connect();
   const key = randomUUID();
   const closing = gate();
   const other = client.run("jobs", key, 1, () => closing.opened);
@@ -374,80 +455,21 @@ for (const adapter of ["serverless-http", "@codegenie/serverless-express"]) {
   });
 }
 
-/** A function behind serverless-http, whose claims can be those of 0.10.0. */
-class Shop {
-  runs = 0;
-  claims = 0;
-  isFormer = true;
-  status = 200;
-  readonly #invoke: Invoke;
-
-  constructor(isParsed = true) {
-    const client = new Client(endpoint, {
-      apiKey: "dev",
-      fetch: (url, request) => {
-        if (!new URL(String(url)).pathname.endsWith("/http")) return fetch(url, request);
-        this.claims++;
-        const former = { headers: [], ...(isParsed ? {} : { body_base64: "" }) };
-        const claim = { ...JSON.parse(String(request?.body)), ...(this.isFormer ? former : {}) };
-        return fetch(url, { ...request, body: JSON.stringify(claim) });
-      },
-    });
-    const layers = isParsed ? [express.json(), guard(client)] : [guard(client)];
-    const app = newApp().use(...layers, (_, res) => res.status(this.status).json(++this.runs));
-    this.#invoke = lambda("serverless-http", app);
-  }
-
-  async send(path: string, body: object, headers: object = {}): Promise<unknown> {
-    const all = { ...JSON_TYPE, "x-account": "a", ...headers };
-    const reply = await this.#invoke(path, all, JSON.stringify(body));
-    return reply.statusCode === 200 ? reply.body : reply.statusCode;
-  }
-}
-
-for (const path of ["/natural", "/by-account", "/compares-account"]) {
-  test(`a key that 0.10.0 has stored for ${path} keeps its record`, async () => {
-    const shop = new Shop();
-    const [paid, lost] = [{ id: randomUUID() }, { id: randomUUID() }];
-    await shop.send(path, paid);
-    shop.status = 502;
-    await shop.send(path, lost);
-
-    Object.assign(shop, { isFormer: false, status: 200 });
-    for (const headers of [{}, { "idempotency-key": paid.id }, { "idempotency-key": "other" }]) {
-      assert.equal(await shop.send(path, paid, headers), "1");
-    }
-    assert.deepEqual([await shop.send(path, lost), shop.runs], [409, 2]);
-    if (path !== "/by-account") assert.equal(await shop.send(path, { ...paid, more: 1 }), 422);
-  });
-}
-
-test("a key that 0.10.0 has found in the URL keeps its record, and is taken over", async () => {
-  const shop = new Shop(false);
-  const [paid, lost] = [`/by-query?id=${randomUUID()}`, `/by-query?id=${randomUUID()}`];
-  await shop.send(paid, {});
-  shop.status = 502;
-  await shop.send(lost, {});
-  Object.assign(shop, { isFormer: false, status: 200 });
-  assert.deepEqual([await shop.send(paid, {}), await shop.send(lost, {})], ["1", "3"]);
-  shop.isFormer = true;
-  assert.equal(await shop.send(lost, {}), "3");
-});
-
-test("new keys behind serverless-http are scoped by their headers", async () => {
-  const shop = Object.assign(new Shop(), { isFormer: false });
-  const order = { id: randomUUID() };
+test("keys behind serverless-http are scoped by their headers", async () => {
+  let runs = 0;
+  const app = newApp().use(express.json(), guard(), (_, res) => res.json(++runs));
+  const invoke = lambda("serverless-http", app);
+  const order = JSON.stringify({ id: randomUUID() });
   const replies = [];
   for (const account of ["a", "", "b", "a", "", "b"]) {
-    replies.push(await shop.send("/by-account", order, { "x-account": account }));
+    replies.push((await invoke("/by-account", { ...JSON_TYPE, "x-account": account }, order)).body);
   }
   assert.deepEqual(replies, ["1", "2", "3", "1", "2", "3"]);
 });
 
-test("without legacy records, a key in the path is compared and scoped", async () => {
+test("a key in the path is compared and scoped", async () => {
   let refunds = 0;
-  const options = { caller: () => "alice", legacyRecords: false };
-  const app = newApp().use(idempotency(clientWith(), options), (_, res) => res.json(++refunds));
+  const app = newApp().use(guard(), (_, res) => res.json(++refunds));
   const invoke = lambda("serverless-http", app);
   const path = `/charges/${randomUUID()}/refund`;
   const send = async (headers: object, body: string): Promise<unknown> => {
@@ -459,30 +481,6 @@ test("without legacy records, a key in the path is compared and scoped", async (
   assert.equal(await send(JSON_TYPE, '{"amount":5}'), 422);
   const otherAccount = { "x-account": "b" };
   assert.deepEqual([await send(otherAccount, ""), await send(otherAccount, "")], ["2", "2"]);
-});
-
-test("the option for legacy records takes no text", () => {
-  const options = { caller: () => "alice", legacyRecords: "false" as never };
-  assert.throws(() => idempotency(clientWith(), options), /legacyRecords/);
-});
-
-test("a request is not held up by its own record", async () => {
-  const client = clientWith();
-  const invoke = lambda("serverless-http", newApp().use(guard(client), (_, res) => res.json(1)));
-  assert.equal((await invoke(`/by-query?id=${randomUUID()}`, {}, "")).statusCode, 200);
-});
-
-test("requests that 0.10.0 has never protected make one claim", async () => {
-  const shop = Object.assign(new Shop(), { isFormer: false });
-  await shop.send("/pay", {});
-  await shop.send("/pay", {}, { "idempotency-key": randomUUID() });
-  await shop.send("/webhook", {}, { "x-delivery-id": randomUUID() });
-  assert.deepEqual([shop.runs, shop.claims], [3, 3]);
-
-  // Only the first one must ask whether the key is in its URL.
-  const unparsed = Object.assign(new Shop(false), { isFormer: false });
-  for (let i = 0; i < 3; i++) await unparsed.send("/natural", { id: randomUUID() });
-  assert.deepEqual([unparsed.runs, unparsed.claims], [3, 4]);
 });
 
 test("a raw body is used only where the parsed one cannot be", async (context) => {

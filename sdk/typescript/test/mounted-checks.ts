@@ -10,12 +10,11 @@ import { test } from "node:test";
 
 import express, { type ErrorRequestHandler, type Request, type Response } from "express";
 import { Client } from "oncegate";
-import { idempotency } from "oncegate/express";
 
+import { restarting } from "./restarting.js";
 import { gate, listen } from "./support.js";
 
-const client = new Client(process.argv[2], { apiKey: "dev" });
-const guard = idempotency(client, { caller: () => "alice" });
+const { guard, restart } = restarting(() => new Client(process.argv[2], { apiKey: "dev" }));
 
 function post(body = "{}"): RequestInit {
   return { method: "POST", headers: { "idempotency-key": randomUUID() }, body };
@@ -53,7 +52,7 @@ for (const [name, end, retryStatus] of ENDINGS) {
 
     await assert.rejects(fetch(origin, { ...request, signal: leaving.signal }));
     await ended.opened;
-    await client.close();
+    await restart();
     assert.deepEqual([(await fetch(origin, request)).status, runs], [retryStatus, 1]);
   });
 }

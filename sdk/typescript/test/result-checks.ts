@@ -6,7 +6,7 @@ import { createServer } from "node:http";
 import { Readable } from "node:stream";
 import { test } from "node:test";
 
-import { IndeterminateError, NotReplayableError, SerializationError } from "oncegate";
+import { type Grant, IndeterminateError, NotReplayableError, SerializationError } from "oncegate";
 import { type Adapter, BlockedError, Journal } from "oncegate/journal";
 import { InMemoryClient } from "oncegate/testing";
 import { defer, firstValueFrom } from "rxjs";
@@ -47,7 +47,30 @@ class Collection {
   }
 }
 
-const DEFERRED: Record<string, () => unknown> = {
+class Subscriber {
+  id = 1;
+  #ready = pending();
+  subscribe(): unknown {
+    return this.#ready;
+  }
+}
+
+class Cart {
+  items = [1];
+  _parse = Number;
+  *[Symbol.iterator](): Generator<number> {
+    yield* this.items;
+  }
+}
+
+class Amount {
+  #cents = 1;
+  get cents(): number {
+    return this.#cents;
+  }
+}
+
+const REFUSED: Record<string, () => unknown> = {
   "an Observable": () => defer(pay),
   "a generator": () => payAll(),
   "an async generator": () => payAllLater(),
@@ -70,15 +93,34 @@ const DEFERRED: Record<string, () => unknown> = {
   "an object with only promises": () => ({ id: null, a: Promise.resolve(1), b: [pending()] }),
   "a promise after data in a list": () => [{ id: 1 }, pending()],
   "a generator beside data and a promise": () => ({ id: 1, mail: pending(), paid: payAll() }),
-  "an Observable beside a value without JSON": () => [1n, defer(pay)],
+  "an Observable beside a bigint": () => [1n, defer(pay)],
+  "a pending promise beside data": () => ({ id: 1, charge: pending() }),
+  "rejected promises beside data": () => ({ id: 1, a: Promise.reject(1), b: [Promise.reject(2)] }),
+  "a promise in an entity": () => Object.assign(new Subscriber(), { _charge: pending() }),
+  "a promise with a JSON form": () => ({ id: 1, charge: { then: pay, toJSON: () => "pending" } }),
+  "a function beside data": () => ({ id: 1, _charge: pay }),
+  "a lazy iterable beside data": () => ({ id: 1, [Symbol.iterator]: payAll }),
+  "a collection with private items": () => new Collection(),
+  "a collection's iterator": () => new Map([[1, 2]]).values(),
+  "a map": () => ({ id: 1, totals: new Map([["a", 1]]) }),
+  "a set": () => new Set([1]),
+  "a response": () => new Response("paid"),
+  "an error": () => ({ id: 1, error: new Error("declined") }),
+  "an instance with only getters": () => new Amount(),
+  "NaN": () => ({ cents: NaN }),
+  "a cycle": () => {
+    const cycle: unknown[] = [];
+    cycle.push(cycle);
+    return cycle;
+  },
 };
 
-for (const [name, work] of Object.entries(DEFERRED)) {
+for (const [name, work] of Object.entries(REFUSED)) {
   test(`${name} is no result`, async () => {
     const client = new InMemoryClient();
     const before = payments;
     const rules = { finalOn: [Error], releaseOn: [TypeError] };
-    await assert.rejects(client.run("jobs", 1, 1, work, rules), /may not have run/);
+    await assert.rejects(client.run("jobs", 1, 1, work, rules), SerializationError);
     await assert.rejects(client.run("jobs", 1, 1, pay), IndeterminateError);
 
     const [item] = await client.runBatch("jobs", [{ key: 2, payload: 1 }], work);
@@ -93,49 +135,19 @@ for (const [name, work] of Object.entries(DEFERRED)) {
   });
 }
 
-class Subscriber {
-  id = 1;
-  #ready = pending();
-  relation = this.#ready;
-  subscribe(): void {}
-}
-
 const FINISHED: Record<string, [() => unknown, unknown]> = {
-  "a set": [() => new Set([1]), {}],
-  "a collection's iterator": [() => new Map([[1, 2]]).values(), {}],
-  "fulfilled promises": [() => [Promise.resolve(1), pay()], [{}, {}]],
+  "nothing": [() => undefined, null],
+  "empty values": [() => [[], {}, new Map(), new (class Ack {})()], [[], {}, {}, {}]],
   "an awaited Observable": [() => firstValueFrom(defer(async () => 7)), 7],
   "a sparse list": [() => new Array(2), [null, null]],
-  "a rejected promise beside data": [
-    () => ({ id: 1, mails: [Promise.reject(new Error("bounced"))] }),
-    { id: 1, mails: [{}] },
+  "a missing member": [() => ({ id: 1, note: undefined }), { id: 1 }],
+  "an entity with private fields": [() => new Subscriber(), { id: 1 }],
+  "a collection with public items": [() => new Cart(), { items: [1] }],
+  "one object in two places": [() => Array(2).fill({ id: 1 }), [{ id: 1 }, { id: 1 }]],
+  "values with a JSON form": [
+    () => [new Date(0), new URL("http://a/"), Buffer.of(7), Uint8Array.of(7), Object(7)],
+    ["1970-01-01T00:00:00.000Z", "http://a/", { type: "Buffer", data: [7] }, { 0: 7 }, 7],
   ],
-  "a pending promise beside data": [() => ({ id: 1, mail: pending() }), { id: 1, mail: {} }],
-  "pending promises deeper in an object with data": [
-    () => [{ order: { id: 1 }, mails: [pending()], batch: new Batch(pending()) }],
-    [{ order: { id: 1 }, mails: [{}], batch: { items: {} } }],
-  ],
-  "a pending promise beside an empty list": [
-    () => ({ orders: [], mail: pending() }),
-    { orders: [], mail: {} },
-  ],
-  "a map with data and a pending promise": [
-    () => new Map<string, unknown>().set("id", 1).set("mail", pending()),
-    {},
-  ],
-  "promises of data": [() => [Promise.resolve({ id: 1, settled: pending() })], [{}]],
-  "an instance with fulfilled promises": [() => new Batch([pay()]), { items: [{}] }],
-  "an instance with an entity": [
-    () => new Batch([new Subscriber(), pending()]),
-    { items: [{ id: 1, relation: {} }, {}] },
-  ],
-  "a collection with private items": [() => new Collection(), {}],
-  "an iterable with data": [() => ({ id: 1, [Symbol.iterator]: payAll }), { id: 1 }],
-  "an empty list": [() => [], []],
-  "an object with methods": [() => ({ id: 1, hooks: [pay], next: pay }), { id: 1, hooks: [null] }],
-  "a page": [() => ({ data: [1], next: pay, [Symbol.asyncIterator]: payAllLater }), { data: [1] }],
-  "an entity": [() => new Subscriber(), { id: 1, relation: {} }],
-  "a response's body": [() => ({ body: new Response("paid").body }), { body: {} }],
   "an iterator that toJSON drains": [
     () => {
       const items = [7].values();
@@ -151,15 +163,28 @@ for (const [name, [work, stored]] of Object.entries(FINISHED)) {
     for (const replayed of [false, true]) {
       assert.deepEqual(await client.execute("jobs", 1, 1, work), { value: stored, replayed });
     }
+    assert.deepEqual(await (await journal.beginHeader(null)).callOnce("pay", work), stored);
   });
 }
 
-test("a step records a pending promise beside data", async () => {
-  for (const kind of ["call", "callOnce", "transaction"] as const) {
-    const attempt = await journal.beginHeader(null);
-    const result = await attempt[kind]("pay", () => ({ id: 1, mail: pending() }));
-    assert.deepEqual(result, { id: 1, mail: {} });
-  }
+test("the error names the member and carries the result", async () => {
+  const result = { id: 1, items: [0, 0, { "the charge": pending() }] };
+  const error = await new InMemoryClient().run("jobs", 1, 1, () => result).catch((it) => it);
+  assert.match(error.message, /result\.items\[2]\["the charge"] cannot be stored: it is a promise/);
+  assert.equal(error.result, result);
+  assert.ok(!(error instanceof NotReplayableError));
+
+  const attempt = await journal.beginHeader(null);
+  const blocked = await attempt.call("pay", () => result).catch((it) => it);
+  assert.match(blocked.message, /result\.items\[2]/);
+  assert.equal(blocked.cause.result, result);
+});
+
+test("a result that cannot be decoded completes its key", async () => {
+  const client = new InMemoryClient();
+  const serializer = { encode: String, decode: (): never => assert.fail() };
+  await assert.rejects(client.run("jobs", 1, 1, () => 7, { serializer }), NotReplayableError);
+  assert.equal(await client.run("jobs", 1, 1, pay), "7");
 });
 
 test("an error from reading the result reaches no rule", async () => {
@@ -170,7 +195,7 @@ test("an error from reading the result reaches no rule", async () => {
   for (const rules of [{ releaseOn: [RangeError] }, { finalOn: [RangeError] }]) {
     const client = new InMemoryClient();
     await assert.rejects(client.run("jobs", 1, 1, work, rules), SerializationError);
-    await assert.rejects(client.run("jobs", 1, 1, pay), NotReplayableError);
+    await assert.rejects(client.run("jobs", 1, 1, pay), IndeterminateError);
   }
 
   const attempt = await journal.beginHeader(null);
@@ -185,6 +210,19 @@ test("the refusal of an inner result does not release the enclosing key", async 
   const client = new InMemoryClient();
   const work = (): Promise<unknown> => client.run("jobs", "inner", 1, () => payAll());
   await assert.rejects(client.run("jobs", "outer", 1, work, { releaseOn: [TypeError] }), TypeError);
+  await assert.rejects(client.run("jobs", "outer", 1, pay), IndeterminateError);
+});
+
+test("the refusal of an inner result is no final error of a step or a worker", async () => {
+  const client = new InMemoryClient();
+  const rules = { finalOn: (): boolean => true };
+  const inner = (): Promise<unknown> => client.run("jobs", "inner", 1, () => payAll());
+  const attempt = await journal.beginHeader(null);
+  await assert.rejects(attempt.call("pay", inner, rules), SerializationError);
+
+  const work = async (grant: Grant): Promise<unknown> =>
+    (await journal.begin(grant)).call("pay", () => payAll());
+  await assert.rejects(client.run("jobs", "outer", 1, work, rules), BlockedError);
   await assert.rejects(client.run("jobs", "outer", 1, pay), IndeterminateError);
 });
 
@@ -220,12 +258,6 @@ test("async hooks are on only while some client has a run", () => {
   assert.equal(output.trim(), "false false false");
 });
 
-test("a cycle still completes the key", async () => {
-  const cycle: unknown[] = [];
-  cycle.push(cycle);
-  await assert.rejects(new InMemoryClient().run("jobs", 1, 1, () => cycle), SerializationError);
-});
-
 test("a generator function is refused before the claim, unless a serializer runs it", async () => {
   const client = new InMemoryClient();
   await assert.rejects(client.run("jobs", 1, 1, payAll), /generator function/);
@@ -246,22 +278,15 @@ test("a serializer that fails inside a generator, or returns one, completes noth
   const wrapping = { encode: (items: unknown) => ({ items }), decode: () => [] };
   for (const serializer of [DRAINING, wrapping]) {
     const client = new InMemoryClient();
-    await assert.rejects(client.run("jobs", 1, 1, failing, { serializer }), /may not have run/);
+    await assert.rejects(client.run("jobs", 1, 1, failing, { serializer }), SerializationError);
     await assert.rejects(client.run("jobs", 1, 1, pay), IndeterminateError);
   }
 });
 
-test("run warns once for each operation inside a transaction step", async (context) => {
-  const log = context.mock.method(console, "warn", () => undefined);
-  const client = new InMemoryClient();
+test("an in-memory client runs inside a transaction step", async () => {
   const attempt = await journal.beginHeader(null);
-  await attempt.call("outside", () => client.run("refunds", 1, 1, pay));
-  await attempt.transaction("save", async (db) => {
-    for (const key of [1, 2]) await client.run("payouts", key, db, pay);
-  });
-  const lines = log.mock.calls.map((call) => call.arguments[0]);
-  assert.equal(lines.length, 1);
-  assert.match(lines[0], /"payouts".*"save".*commit its own transaction/);
+  const work = (): Promise<number> => new InMemoryClient().run("payouts", 1, 1, () => 7);
+  assert.equal(await attempt.transaction("save", work), 7);
 });
 
 for (const status of [undefined, 303, 307]) {

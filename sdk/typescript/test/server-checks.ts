@@ -47,9 +47,8 @@ function charge(): Promise<string> {
   return hasSteps ? currentAttempt().callOnce("charge", work) : work();
 }
 
-/** Without an entry, this is the header of a 0.6.0 gateway. */
-function required(entry?: string, header = newHeader()): Record<string, string> {
-  const parameters = `required; ${pin}${entry ? `; entry=${entry}` : ""}`;
+function required(entry = "known", header = newHeader()): Record<string, string> {
+  const parameters = `required; ${pin}; entry=${entry}`;
   return { "idempotency-journal": `${header}; ${parameters}` };
 }
 

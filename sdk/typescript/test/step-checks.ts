@@ -19,7 +19,6 @@ import { gate, newHeader, warningsOf } from "./support.js";
 const API_KEY = "sk_test_dummy";
 const [connectionString, port] = process.argv.slice(2);
 const stripe = new Stripe(API_KEY, { host: "127.0.0.1", port, protocol: "http", telemetry: false });
-const { StripeCardError, StripeError } = Stripe.errors;
 const pool = new pg.Pool({ connectionString });
 const journal: Journal<pg.PoolClient> = new Journal(pool);
 await journal.createTables();
@@ -55,26 +54,6 @@ test("a Stripe result is recorded", async () => {
   assert.equal(await warningsOf(() => everywhere(() => charge("pm_card_visa"), check)), "");
 });
 
-test("a Stripe error keeps its fields, and the class that the step names", async () => {
-  const decline = (): Promise<unknown> => charge("pm_card_chargeDeclined");
-  const finalOn = (error: unknown): boolean => error instanceof StripeCardError;
-  const fields = { type: "StripeCardError", decline_code: "generic_decline", message: /declined/ };
-  for (const [options, kind] of [
-    [{ finalOn: [StripeCardError] }, StripeCardError],
-    [{ finalOn: [StripeError] }, StripeError],
-    [{ finalOn, errorClasses: [StripeError, StripeCardError] }, StripeCardError],
-    [{ finalOn }, StripeCardError],
-    [{ finalOn: (it: unknown) => it instanceof StripeError && finalOn(it) }, StripeCardError],
-    [{ finalOn: (it: unknown) => it?.constructor === StripeCardError }, FinalError],
-  ] as const) {
-    const check = (step: Promise<unknown>): Promise<unknown> =>
-      Promise.all([assert.rejects(step, kind), assert.rejects(step, fields)]);
-    const warnings = await warningsOf(() => everywhere(decline, check, options));
-    assert.equal(warnings.includes("throw a FinalError"), kind !== StripeCardError, warnings);
-  }
-  assert.ok(!Object.hasOwn(Error, Symbol.hasInstance));
-});
-
 test("an entity keeps a request that has no credentials", async () => {
   class Delivery {
     constructor(readonly request: object) {}
@@ -93,22 +72,8 @@ test("a pool that is slow to connect is not starved", async (context) => {
   assert.equal(await attempt.finish(201), "complete");
 });
 
-test("an HTTP client's request is not recorded, and a large error is cut", async () => {
+test("an HTTP client's request is not recorded", async () => {
   const config = { headers: { authorization: API_KEY } };
-  class HttpError extends Error {
-    readonly #status = 402;
-    config = config;
-    client = stripe;
-    response = { config, data: { owed: 5n }, error: this };
-    page = "é".repeat(20_000);
-    get status(): number {
-      return this.#status;
-    }
-  }
-  const fields = { status: 402, response: { data: { owed: 5n } } };
-  const fail = (): Promise<never> => Promise.reject(new HttpError());
-  const check = (step: Promise<unknown>): Promise<void> => assert.rejects(step, fields);
-  assert.doesNotMatch(await everywhere(fail, check, { finalOn: [HttpError] }), /page/);
   await everywhere(() => Object.assign(new Error(), { config }), (step) => step);
   const headers = Object.assign(new (class ClientHeaders {})(), config.headers);
   await everywhere(() => ({ status: 200, config: { headers } }), (step) => step);
@@ -150,17 +115,63 @@ test("a bigint stays one, and nothing else becomes one", async () => {
   await everywhere(() => 7n, async (step) => assert.equal((await step) + 1n, 8n));
 });
 
-test("lossy results and misused options are logged once", async () => {
+test("misused options are logged", async () => {
   const attempt = await journal.beginHeader(newHeader());
-  const values = [new Response("paid"), new Map([[1, 2]]), Promise.resolve(), NaN, new Date(), {}];
   const warnings = await warningsOf(async () => {
-    await attempt.call("lossy", () => [values, values], { fallbackKey: "order-1" });
-    await attempt.transaction("save", async () => {
-      await pool.query("DELETE FROM oncegate_steps WHERE false");
-    });
+    await attempt.call("charge", () => 1, { fallbackKey: "order-1" });
+    await attempt.transaction("save", () => 1);
   });
-  assert.deepEqual(warnings.match(/\(\w+\)/g), ["(Response)", "(Map)", "(Promise)", "(NaN)"]);
-  assert.match(warnings, /pass it as `key`.*"lossy".*"save" does not take.*"save" writes out/s);
+  assert.match(warnings, /pass it as `key`.*"save" does not take/s);
+});
+
+test("a step may read through the pool, but not write", async () => {
+  const inStep = async (text: string): Promise<unknown> =>
+    (await journal.beginHeader(newHeader())).transaction("save", () => pool.query(text));
+  const write = "DELETE FROM oncegate_steps WHERE false";
+  const writes = [`/* tag */ ${write}`, `BEGIN; ${write}; END`, `WITH it AS (${write}) SELECT 1`];
+  for (const text of writes) await assert.rejects(inStep(text), /"save" writes outside/);
+
+  await inStep(`SELECT '; ${write}', replace('a', 'a', 'b') -- ; ${write}`);
+  await inStep("WITH it AS (SELECT 1) SELECT 1 FROM oncegate_steps WHERE false FOR\nUPDATE NOWAIT");
+});
+
+test("a connection from before the step cannot write in it", async () => {
+  const connection = await pool.connect();
+  const write = (): Promise<unknown> => connection.query("DELETE FROM oncegate_steps WHERE false");
+  const attempt = await journal.beginHeader(newHeader());
+  await assert.rejects(attempt.transaction("save", write), /"save" writes outside/);
+  await write().finally(() => connection.release());
+});
+
+test("other code may write on the connection that a step's read releases", async (context) => {
+  const small = new pg.Pool({ connectionString, max: 2 });
+  context.after(() => small.end());
+  const attempt = await new Journal(small).beginHeader(newHeader());
+  const held = gate();
+  const other = held.opened.then(() => small.query("DELETE FROM oncegate_steps WHERE false"));
+  await attempt.transaction("save", async () => {
+    const connection = await small.connect();
+    held.open();
+    await connection.query("SELECT 1");
+    connection.release();
+    await other;
+  });
+  assert.equal((await other).command, "DELETE");
+});
+
+test("an application's adapter may run its steps on a pool that a journal watches", async () => {
+  const own = new Journal<pg.PoolClient>({
+    dialect: "postgresql",
+    query: (text, values, db) => (db ?? pool).query(text, values),
+    async transaction(work) {
+      const db = await pool.connect();
+      await db.query("BEGIN");
+      await work(db).finally(() => db.query("COMMIT").finally(() => db.release()));
+    },
+  });
+  const attempt = await own.beginHeader(newHeader());
+  await attempt.transaction("save", (db) => db.query("DELETE FROM oncegate_steps WHERE false"));
+  assert.equal(await attempt.finish(201), "complete");
 });
 
 test("without a journal, a response that would not finish is logged", async (context) => {

@@ -11,9 +11,7 @@ class Declined extends Error {
   }
 }
 class Expired extends Declined {}
-class Blocked extends FinalError {
-  country = "XX";
-}
+class Blocked extends FinalError {}
 
 let client;
 beforeEach(() => void (client = new InMemoryClient()));
@@ -35,7 +33,7 @@ test("a result without a JSON form is carried by the error", async () => {
   const error = await run(() => ({ amount: 5n })).catch((it) => it);
   expect(error).toBeInstanceOf(errors.SerializationError);
   expect(error.result).toEqual({ amount: 5n });
-  await expect(run(() => 1)).rejects.toThrow(errors.NotReplayableError);
+  await expect(run(() => 1)).rejects.toThrow(errors.IndeterminateError);
 });
 
 test.each([1.5, 2 ** 53, true, {}, "\ud800"])("the key %p is rejected", async (key) => {
@@ -53,21 +51,20 @@ test("the most specific rule decides", async () => {
   expect(await thrown(error, { releaseOn: Declined })).toBeInstanceOf(TypeError);
 });
 
-test("a final error is replayed as the listed class, without live objects", async () => {
-  const error = new Expired(54);
-  expect(await thrown(error, { finalOn: [Declined] })).toBe(error);
-  const replayed = await thrown(new Error(), { finalOn: [Declined] });
-  expect(replayed).toBeInstanceOf(Declined);
-  expect({ ...replayed }).toEqual({ code: 54, at: [{ step: 1 }] });
-  expect(replayed).toMatchObject({ message: error.message, cause: { replayed: true } });
-  expect(await thrown(new Error())).toMatchObject({ type: "Expired", data: { code: 54 } });
+test("a rule keeps only the name of the error's class, even for the first caller", async () => {
+  for (const replayed of [false, true]) {
+    const error = await thrown(new Expired(54), { finalOn: [Declined] });
+    expect(error.constructor).toBe(FinalError);
+    expect({ ...error }).toEqual({ name: "FinalError", type: "Expired", data: null, replayed });
+    expect([error.message, error.cause]).toEqual(["the work failed with Expired", undefined]);
+  }
 });
 
-test("a subclass of FinalError keeps its properties", async () => {
+test("a subclass of FinalError keeps its class and data", async () => {
   await thrown(new Blocked("blocked", { data: 7 }));
   const replayed = await thrown(new Error(), { finalOn: [Blocked] });
-  expect(replayed).toBeInstanceOf(Blocked);
-  expect(replayed).toMatchObject({ type: "Blocked", data: 7, country: "XX", replayed: true });
+  expect(replayed.constructor).toBe(Blocked);
+  expect(replayed).toMatchObject({ type: "Blocked", message: "blocked", data: 7, replayed: true });
 });
 
 test("a malformed key inside the work does not run the work again", async () => {

@@ -60,6 +60,11 @@ export interface Adapter<T> {
    * @internal
    */
   readonly workTimeoutMs?: number;
+  /**
+   * The adapter takes the connection of each transaction from a driver's pool by itself.
+   * @internal
+   */
+  readonly lendsConnections?: boolean;
 }
 
 export interface Statement {

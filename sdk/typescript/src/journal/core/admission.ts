@@ -29,16 +29,15 @@ export function admit(
   header: string | undefined,
 ): Admission | Refusal {
   const entry = isRequired(header) ? (parameterOf(header, "entry") ?? "absent") : undefined;
-  // A gateway of 0.6.0 names no entry, and sends every attempt under the prefix.
-  const needsPrefix = entry === "existing" || entry === "known" || entry === "absent";
+  const isResend = entry === "existing" || entry === "known";
   const isListed = (target: string): boolean => routes?.has(method, target) ?? false;
 
   if (url.startsWith(`${PREFIX}/`)) {
-    if (!needsPrefix || !orNothing(() => identify(header ?? ""))) return "header";
+    if (!isResend || !orNothing(() => identify(header ?? ""))) return "header";
     const target = url.slice(PREFIX.length);
     return isListed(target) ? { target, isDeclared: true } : "route";
   }
 
-  if (needsPrefix && routes) return "prefix";
+  if ((isResend || entry === "absent") && routes) return "prefix";
   return { target: url, isDeclared: entry === "always" || (entry === "ordinary" && isListed(url)) };
 }

@@ -2,9 +2,9 @@
 
 import { randomUUID } from "node:crypto";
 
-import { refusalOfResult, refusalOfWork } from "../../deferred.js";
 import { consume } from "../../errors.js";
 import type { Jsonified } from "../../json.js";
+import { refusalOfWork } from "../../results.js";
 import type { Ending } from "../../scope.js";
 import type { Connection } from "./adapter.js";
 import { openJournal } from "./begin.js";
@@ -62,8 +62,8 @@ export class Attempt<C = Connection> {
     work: (key: string) => T | Promise<T>,
     options: CallOptions = {},
   ): Promise<Jsonified<T>> {
-    const { finalOn, errorClasses, payload, key, fallbackKey } = options;
-    const wanted: Step = { name, kind: "call", finalOn, errorClasses, payload, key };
+    const { finalOn, payload, key, fallbackKey } = options;
+    const wanted: Step = { name, kind: "call", finalOn, payload, key };
     return this.#step(wanted, work, (step) => {
       const { recorder } = this.#progress;
       if (recorder && fallbackKey !== undefined && key === undefined) {
@@ -83,8 +83,8 @@ export class Attempt<C = Connection> {
     work: () => T | Promise<T>,
     options: CallOnceOptions = {},
   ): Promise<Jsonified<T>> {
-    const { finalOn, errorClasses, payload } = options;
-    return this.#step({ name, kind: "call_once", finalOn, errorClasses, payload }, work, (step) =>
+    const { finalOn, payload } = options;
+    return this.#step({ name, kind: "call_once", finalOn, payload }, work, (step) =>
       this.#call(this.#newWork(step), work),
     );
   }
@@ -98,8 +98,8 @@ export class Attempt<C = Connection> {
     work: (db: C) => T | Promise<T>,
     options: TransactionOptions = {},
   ): Promise<Jsonified<T>> {
-    const { finalOn, errorClasses, withCalls, isolation } = options;
-    const wanted: Step = { name, kind: "transaction", finalOn, errorClasses, withCalls, isolation };
+    const { finalOn, withCalls, isolation } = options;
+    const wanted: Step = { name, kind: "transaction", finalOn, withCalls, isolation };
     return this.#step(wanted, work, (step) => this.#transact(this.#newWork(step), work));
   }
 
@@ -181,7 +181,7 @@ export class Attempt<C = Connection> {
         progress.hasResult = true;
         return decode(outcome.result) as T;
       }
-      final = decodeError(this.#settings.copier, outcome.error, step, outcome.isReplay ?? false);
+      final = decodeError(outcome.error, step, outcome.isReplay ?? false);
     } catch (cause) {
       // A step that sent nothing says nothing about the request's other steps.
       consume(cause);
@@ -218,8 +218,7 @@ export class Attempt<C = Connection> {
     step.parent?.calls.set(name, "open");
     progress.report.reached.set(name, step.kind);
     progress.startsOver = false;
-    const errorClasses = [...(step.errorClasses ?? []), ...(this.#settings.errorClasses ?? [])];
-    return { ...step, errorClasses };
+    return step;
   }
 
   #usedTwice(name: string): JournalError {
@@ -314,6 +313,7 @@ export class Attempt<C = Connection> {
       );
     }
 
+    work.hasLoan = database.lendsConnections;
     const perform = async (db: C): Promise<string> => {
       if (this.#progress.isReported) throw startedLate(work.step);
       const result = await this.#perform(work, () => action(db));
@@ -337,11 +337,9 @@ export class Attempt<C = Connection> {
   async #afterRollback(work: Work, thrown: unknown): Promise<Outcome> {
     const { step } = work;
     const { recorder, report, isRequired } = this.#progress;
-    const { host, copier } = this.#settings;
+    const { host } = this.#settings;
     const cause = thrown instanceof CommitError ? thrown.cause : thrown;
-    const error =
-      isFinal(host, cause, step, isRequired) &&
-      encodeError(copier, cause, step, isRequired, report.warn);
+    const error = isFinal(host, cause, step, isRequired) && encodeError(cause, step);
     const canGoOn = (): boolean => {
       if (thrown instanceof JournalError) return !!step.withCalls && isConflict(host, thrown);
       return step.withCalls || (report.reached.size === 1 && !recorder?.journal.steps.size);
@@ -388,13 +386,10 @@ export class Attempt<C = Connection> {
 
     const { host } = this.#settings;
     if (kind !== "transaction") checkResponse(host, value, name, isRequired, report.warn);
-    const refusal = await refusalOfResult(value);
-    if (refusal) throw blocked("unrecordable", refusal, name);
     try {
-      return encodeResult(host, value, name, report.warn);
+      return encodeResult(host, value);
     } catch (cause) {
-      const reason = `its result cannot be recorded, so return plain data (${String(cause)})`;
-      throw blocked("unrecordable", reason, name);
+      throw Object.assign(blocked("unrecordable", (cause as Error).message, name), { cause });
     }
   }
 }

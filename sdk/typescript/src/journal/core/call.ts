@@ -13,7 +13,7 @@ import type { Work } from "./work.js";
 
 /** `perform` runs the work, and returns the stored form of its result. */
 export async function runCall<C>(
-  { host, copier, database }: Settings<C>,
+  { host, database }: Settings<C>,
   progress: Progress,
   work: Work,
   perform: () => Promise<string>,
@@ -36,7 +36,7 @@ export async function runCall<C>(
       noteTimeoutName(host, cause, step, report);
       throw cause;
     }
-    const error = encodeError(copier, cause, step, isRequired, report.warn);
+    const error = encodeError(cause, step);
     return recorder?.fail(step, error) ?? { error };
   }
   if (!recorder) return { result };

@@ -120,6 +120,10 @@ export class Database<C> {
     return this.adapter.hasCommitHooks?.() ?? false;
   }
 
+  get lendsConnections(): boolean {
+    return this.adapter.lendsConnections ?? false;
+  }
+
   wrote(call: Work): Answer {
     return this.host.wrote(call, this.adapter);
   }

@@ -1,9 +1,8 @@
 /** A step as the handler's code asks for it. */
 
-import { checkPolicy, type ErrorClass, type ErrorRule } from "../../failures.js";
+import { checkPolicy, type ErrorRule } from "../../failures.js";
 import type { Database, Statements } from "./database.js";
 import { JournalError, STEP_NAME } from "./errors.js";
-import type { Copier } from "./final.js";
 import type { Host } from "./host.js";
 import type { Work } from "./work.js";
 
@@ -12,15 +11,10 @@ const ISOLATION_LEVELS = ["read committed", "repeatable read", "serializable"] a
 
 export interface StepOptions {
   /**
-   * The errors that prove that the step had no effect, besides `FinalError`. Such an error is
-   * recorded and thrown in every attempt, and the handler may catch it and run further steps.
+   * The errors that prove that the step had no effect, besides `FinalError`. Every attempt throws
+   * a `FinalError` instead, which keeps only the name of the error's class as its `type`.
    */
   finalOn?: ErrorRule;
-  /**
-   * Classes that final errors keep, besides those that `finalOn` lists or tests. Any other one
-   * becomes a `FinalError` with the same properties, also in the first attempt.
-   */
-  errorClasses?: readonly ErrorClass[];
 }
 
 export interface CallOnceOptions extends StepOptions {
@@ -57,22 +51,13 @@ export interface Step extends CallOptions, TransactionOptions {
 /** What a journal passes on to its attempts. Unrecorded calls need no database. */
 export interface Settings<C> {
   host: Host;
-  copier: Copier;
   database?: Database<C>;
   callDatabase?: Statements;
-  errorClasses?: readonly ErrorClass[];
   reportDetails?: boolean;
 }
 
 /** The stored form of a step's result or final error. */
 export type Outcome = { result: string } | { error: string; isReplay?: boolean };
-
-export function checkRules({ finalOn, errorClasses = [] }: StepOptions): void {
-  checkPolicy({ finalOn });
-  if (!Array.isArray(errorClasses) || errorClasses.some((kind) => typeof kind !== "function")) {
-    throw new TypeError("errorClasses takes an array of error classes");
-  }
-}
 
 export function checkStep(step: Step): void {
   const { name, key, isolation } = step;
@@ -86,5 +71,5 @@ export function checkStep(step: Step): void {
   if (isolation !== undefined && !ISOLATION_LEVELS.includes(isolation)) {
     throw new JournalError(`the isolation of "${name}" must be ${ISOLATION_LEVELS.join(", or ")}`);
   }
-  checkRules(step);
+  checkPolicy({ finalOn: step.finalOn });
 }

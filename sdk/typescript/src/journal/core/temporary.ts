@@ -7,6 +7,7 @@ import {
   LeaseLostError,
   NothingSent,
   NotRecordedError,
+  SerializationError,
   UnavailableError,
 } from "../../errors.js";
 import { classesOf, classify, type ErrorClass, listed } from "../../failures.js";
@@ -24,6 +25,7 @@ const UNDECIDED = [
   LeaseLostError,
   NotRecordedError,
   OutcomeUnknownError,
+  SerializationError,
   UnavailableError,
 ];
 /** An application may give such a name to an error of its own, too. */

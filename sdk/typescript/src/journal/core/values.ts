@@ -7,7 +7,7 @@ import { randomUUID } from "node:crypto";
 import { types } from "node:util";
 
 import { classesOf } from "../../failures.js";
-import type { Warn } from "./errors.js";
+import { dataOf } from "../../results.js";
 import type { Host } from "./host.js";
 
 /** Marks a `bigint` while it passes through the JSON functions as a string. It is never stored. */
@@ -15,15 +15,12 @@ const TAG = randomUUID();
 const TAGGED = new RegExp(`"${TAG}(-?\\d+)"`, "g");
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
-/** Throws if the value has no JSON form. `convert` also sees each member before its `toJSON`. */
-export function encode(
-  value: unknown,
-  convert: (form: unknown, original: unknown) => unknown = (form) => form,
-): string {
-  const text = JSON.stringify(value ?? null, function (this: object, name, form: unknown) {
-    return typeof form === "bigint" ? `${TAG}${form}` : convert(form, Reflect.get(this, name));
-  }) as string | undefined;
-  if (text === undefined) throw new TypeError("a step's result must have a JSON form");
+/** Throws if the value has no JSON form. */
+export function encode(value: unknown, convert = (form: unknown): unknown => form): string {
+  const text = JSON.stringify(value ?? null, (_, form: unknown) =>
+    typeof form === "bigint" ? `${TAG}${form}` : convert(form),
+  ) as string | undefined;
+  if (text === undefined) throw new TypeError("it has no JSON form");
   return text.replace(TAGGED, "$1E0");
 }
 
@@ -47,22 +44,10 @@ export function encodeSorted(value: unknown): string {
   });
 }
 
-export function encodeResult(host: Host, value: unknown, step: string, warn: Warn): string {
-  return encode(value, (form, original) => {
-    if (isLossy(form)) {
-      warn(
-        "lossy-result",
-        `the result of the step "${step}" contains a value (${typeOf(form)}) whose content is ` +
-          "not recorded; return plain data, such as `await response.json()`",
-      );
-      if (typeOf(form) === "Response") {
-        const { ok, status, statusText } = form as Response;
-        return { ...(form as object), ok, status, statusText };
-      }
-    }
-    if (!isObject(form) || Array.isArray(form)) return form;
-    return host.withoutRequests(form, original);
-  });
+/** Throws `SerializationError` if JSON cannot hold the result. */
+export function encodeResult(host: Host, result: unknown): string {
+  const select = (form: object, original: unknown): object => host.withoutRequests(form, original);
+  return encode(dataOf(result, result, { hasBigInt: true, select }));
 }
 
 export function isObject(value: unknown): value is object {

@@ -11,6 +11,8 @@ export class Work {
   hasEnded = false;
   /** The work has done something that its transaction's counters do not show. */
   hasOutsideEffect = false;
+  /** The adapter has lent this work a connection of its driver, so no other one is the step's. */
+  hasLoan = false;
   /** The step fails with this, even if the work catches it. */
   violation?: JournalError;
   /** The states of the calls that this transaction's work has reached. */
@@ -38,15 +40,13 @@ export class Work {
     return uuidOf(`${stepKey}\n${target}\n${ordinal}`);
   }
 
-  checkStrayWrite(response: "throw" | "warn"): void {
-    const { name, kind, withCalls } = this.step;
+  checkStrayWrite(): void {
+    const { name, kind } = this.step;
     if (kind !== "transaction") return;
-    const message =
+    throw new JournalError(
       `the step "${name}" writes outside its transaction, which a later attempt would ` +
-      "repeat; use the transaction that the step's work is given";
-    if (response === "throw" || withCalls) throw new JournalError(message);
-    this.hasOutsideEffect = true;
-    this.warn("foreign-session", message);
+        "repeat; use the transaction that the step's work is given",
+    );
   }
 
   checkStatement(handle: unknown, text: unknown): void {

@@ -6,7 +6,7 @@ import { classesOf } from "../../failures.js";
 import { encode, isObject, memberOf } from "../core/values.js";
 
 /** The properties in which HTTP clients keep a request, with its credentials. */
-export const REQUEST = /^_?(raw_?)?(req|request|config|options)$/i;
+const REQUEST = /^_?(raw_?)?(req|request|config|options)$/i;
 const CREDENTIAL = /auth|(?<!idempotency.)key|token|secret|password|cookie/i;
 /** These tell the responses of fetch, axios, node:http and undici from an application's data. */
 const CLIENT_MEMBERS = ["bodyUsed", "config", "httpVersion", "trailers"];
@@ -19,11 +19,10 @@ export function statusOf(result: unknown): number | undefined {
 }
 
 export function withoutRequests(form: object, original: unknown): object {
-  const isRequest = ([name, it]: [string, unknown]): boolean =>
-    REQUEST.test(name) && isClientsRequest(it, original);
-  const members = Object.entries(form);
-  if (!members.some(isRequest)) return form;
-  return Object.fromEntries(members.filter((it) => !isRequest(it)));
+  const isRequest = (name: string): boolean =>
+    REQUEST.test(name) && isClientsRequest(Reflect.get(form, name), original);
+  if (!Object.keys(form).some(isRequest)) return form;
+  return Object.fromEntries(Object.entries(form).filter(([name]) => !isRequest(name)));
 }
 
 /** The application's own data can have this shape too, even in an entity, and stays whole. */

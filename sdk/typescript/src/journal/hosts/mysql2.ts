@@ -1,7 +1,14 @@
 import type { Adapter } from "../core/adapter.js";
 import { warnOfChange } from "./private.js";
-import { checkRoot, fromMysql, intercept, lend, observe, textOf } from "./shared.js";
-import { checkStrayWrite, isWrite } from "./writes.js";
+import {
+  checkRoot,
+  fromMysql,
+  intercept,
+  lend,
+  observe,
+  refuseWritesOfConnection,
+  refuseWritesOfPool,
+} from "./shared.js";
 
 interface MysqlConnection {
   query(text: string): Promise<unknown>;
@@ -24,12 +31,12 @@ export function mysql2Adapter<C extends MysqlConnection>(pool: MysqlPool<C>): Ad
       count();
       return proceed();
     });
-    for (const name of ["query", "execute"]) {
-      intercept(pool, name, (proceed, [query]) => {
-        if (isWrite(textOf(query))) checkStrayWrite();
-        return proceed();
-      });
-    }
+    refuseWritesOfPool(pool);
+    intercept(pool, "getConnection", async (proceed) => {
+      const connection = (await proceed()) as C;
+      refuseWritesOfConnection(connection);
+      return connection;
+    });
   });
 
   async function borrow<T>(work: (connection: C) => Promise<T>): Promise<T> {
@@ -49,6 +56,7 @@ export function mysql2Adapter<C extends MysqlConnection>(pool: MysqlPool<C>): Ad
   }
   return {
     dialect: "mysql",
+    lendsConnections: true,
     async query(sql, values, db) {
       const options = { sql, rowsAsArray: false, nestTables: false };
       const run = (connection: C): Promise<unknown> => connection.execute(options, values);

@@ -1,3 +1,4 @@
+import { AsyncResource } from "node:async_hooks";
 import type { EventEmitter } from "node:events";
 
 import {
@@ -14,8 +15,13 @@ import { JournalError } from "../core/errors.js";
 import { transactionEnded } from "../core/work.js";
 import { Groups } from "./pg-groups.js";
 import { Prepared } from "./pg-prepared.js";
-import { intercept, lend, observe, textOf } from "./shared.js";
-import { checkStrayWrite, isWrite } from "./writes.js";
+import {
+  intercept,
+  lend,
+  observe,
+  refuseWritesOfConnection,
+  refuseWritesOfPool,
+} from "./shared.js";
 
 export function pgAdapter(pool: Pool): Adapter<Connection> {
   async function borrow<T>(work: (connection: Connection) => Promise<T>): Promise<T> {
@@ -42,12 +48,8 @@ export function pgAdapter(pool: Pool): Adapter<Connection> {
   }
   const releases = observe(pool, (count) => {
     (pool as Partial<EventEmitter>).on?.("release", count);
-    // A test double keeps its own method. Handlers of 0.4.0 may write this way, so it only warns.
-    if (Object.hasOwn(pool, "query")) return;
-    intercept(pool, "query", (proceed, [query]) => {
-      if (isWrite(textOf(query))) checkStrayWrite("warn");
-      return proceed();
-    });
+    // A test double keeps its own methods.
+    if (!Object.hasOwn(pool, "query")) refuseStrayWrites(pool);
   });
 
   const prepared = new Prepared();
@@ -66,6 +68,7 @@ export function pgAdapter(pool: Pool): Adapter<Connection> {
   let emptyQueues = 0;
   const adapter: Adapter<Connection> = {
     dialect: "postgresql",
+    lendsConnections: true,
     query(text, values, db) {
       if (!db) return borrow((connection) => prepared.query(connection, text, values, true));
       return transactions.get(db)?.query({ text, values }) ?? db.query(text, values);
@@ -87,6 +90,17 @@ export function pgAdapter(pool: Pool): Adapter<Connection> {
   };
   batchings.set(adapter, batching);
   return adapter;
+}
+
+function refuseStrayWrites(pool: Pool): void {
+  refuseWritesOfPool(pool);
+  (pool as Partial<EventEmitter>).on?.("acquire", refuseWritesOfConnection);
+
+  // A waiting callback would run in the context of whoever releases a connection, such as a step.
+  intercept(pool, "connect", (proceed, args) => {
+    if (typeof args[0] === "function") args[0] = AsyncResource.bind(args[0] as () => void);
+    return proceed();
+  });
 }
 
 type Work = (db: Connection) => Promise<void>;

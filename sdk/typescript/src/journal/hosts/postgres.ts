@@ -1,8 +1,9 @@
 import type { Adapter } from "../core/adapter.js";
+import { currentWork } from "../core/context.js";
 import { Answer } from "../core/host.js";
 import { warnOfChange } from "./private.js";
 import { checkRoot, intercept, lend, observe } from "./shared.js";
-import { checkStrayWrite } from "./writes.js";
+import { checkStrayWrite, isWrite } from "./writes.js";
 
 interface Statements {
   unsafe(text: string, values: never, options?: never): PromiseLike<unknown>;
@@ -13,6 +14,14 @@ export interface Postgres<T = Statements> extends Statements {
 }
 
 type Reply = object[] & { state?: { pid?: number } };
+
+/** The private parts of a query. Its handler stands for the pool, or for one connection. */
+interface Query {
+  handle?(): unknown;
+  handler?: object;
+  strings?: string[];
+  executed?: boolean;
+}
 
 interface Options {
   prepare?: boolean;
@@ -26,6 +35,8 @@ interface Options {
 const UNPIPELINED = { onexecute: () => false };
 
 const poolers = new WeakMap<object, Pooler>();
+/** The handlers of pools and of reserved connections, which are in no step's transaction. */
+const outsideHandlers = new WeakSet<object>();
 
 /** Takes the `sql` function of postgres.js. A transaction step gets a `TransactionSql`. */
 export function postgresAdapter<T extends Statements>(sql: Postgres<T>): Adapter<T> {
@@ -56,6 +67,12 @@ export function postgresAdapter<T extends Statements>(sql: Postgres<T>): Adapter
     },
     // The pool has no events, so this counts the transactions that get a connection.
     progress: observe(sql, (count) => {
+      refuseStrayWrites(sql);
+      intercept(sql, "reserve", async (proceed) => {
+        const reserved = (await proceed()) as Statements;
+        refuseStrayWrites(reserved);
+        return reserved;
+      });
       intercept(sql, "begin", (proceed, args) => {
         checkStrayWrite();
         const work = args.pop() as (db: T) => unknown;
@@ -67,6 +84,26 @@ export function postgresAdapter<T extends Statements>(sql: Postgres<T>): Adapter
       });
     }),
   };
+}
+
+/** No hook can replace the `sql` function itself, but each of its queries starts in `handle`. */
+function refuseStrayWrites(sql: Statements): void {
+  const unsent = sql.unsafe("", [] as never) as Query;
+  if (!unsent.handle || !unsent.handler || !unsent.strings) {
+    warnOfChange("postgres.js's queries", "a step can write outside its transaction unnoticed");
+    return;
+  }
+  outsideHandlers.add(unsent.handler);
+
+  const prototype = Object.getPrototypeOf(unsent) as object;
+  observe(prototype, () =>
+    intercept(prototype, "handle", (proceed, _, query) => {
+      const { handler = {}, strings = [], executed } = query as Query;
+      const isOutside = currentWork() && !executed && outsideHandlers.has(handler);
+      if (isOutside && isWrite(strings.join("?"))) checkStrayWrite();
+      return proceed();
+    }),
+  );
 }
 
 /**

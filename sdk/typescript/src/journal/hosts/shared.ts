@@ -1,9 +1,10 @@
 /** What the adapters have in common. They describe each library's types, and import none. */
 
 import type { Result } from "../core/adapter.js";
+import { currentWork } from "../core/context.js";
 import type { Dialect } from "../core/dialect.js";
 import { transactionEnded } from "../core/work.js";
-import { checkStatement } from "./writes.js";
+import { checkStatement, checkStrayWrite, isWrite } from "./writes.js";
 
 type Method = (...args: unknown[]) => unknown;
 
@@ -15,6 +16,8 @@ const CONTROL_METHODS = new Map<unknown, string>([
   ["rollback", "ROLLBACK"],
 ]);
 const counters = new WeakMap<object, () => number>();
+/** The connections that are in a step's transaction. */
+const lent = new WeakSet<object>();
 
 export function dialectOf(name: unknown): Dialect {
   if (name === "postgres" || name === "postgresql") return "postgresql";
@@ -64,6 +67,31 @@ export function intercept(
   });
 }
 
+/** Makes a transaction step throw before it writes through this pool. */
+export function refuseWritesOfPool(pool: object): void {
+  refuseWrites(pool, () => currentWork() !== undefined);
+}
+
+/** Does the same for a connection, on which another library could run the step's transaction. */
+export function refuseWritesOfConnection(connection: object): void {
+  observe(connection, () => {
+    // An own method stands for an application's wrapper, behind which statements are not batched.
+    const layer = Object.create(Object.getPrototypeOf(connection) as object) as object;
+    Object.setPrototypeOf(connection, layer);
+    const owner = Object.hasOwn(connection, "query") ? connection : layer;
+    refuseWrites(owner, () => currentWork()?.hasLoan === true && !lent.has(connection));
+  });
+}
+
+function refuseWrites(target: object, isOutsideStep: () => boolean): void {
+  for (const name of ["query", "execute"]) {
+    intercept(target, name, (proceed, [query]) => {
+      if (isOutsideStep() && isWrite(textOf(query))) checkStrayWrite();
+      return proceed();
+    });
+  }
+}
+
 /**
  * Lends a connection to `work`. A statement that comes later, such as from the other branch of a
  * failed `Promise.all`, would commit by itself after the rollback, so it throws instead.
@@ -97,9 +125,11 @@ export async function lend<C extends object>(
       });
     },
   });
+  lent.add(connection);
   try {
     await work(loan);
   } finally {
+    lent.delete(connection);
     isReturned = true;
   }
 }

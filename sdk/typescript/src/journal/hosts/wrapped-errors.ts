@@ -30,7 +30,7 @@ export function codesOf(error: unknown, depth = 0): string[] {
 
 /**
  * Whether a unique, foreign key, check, exclusion or not-null constraint refused a statement. Use
- * it as a transaction step's `finalOn`, and again on the error that the step throws.
+ * it inside a transaction step's work, or as its `finalOn`. The step then throws a `FinalError`.
  */
 export function isConstraintViolation(error: unknown): boolean {
   const codes = /^(23\w{3}|1048|1062|145[12]|3819|4025|P200[234]|P2011)$/;

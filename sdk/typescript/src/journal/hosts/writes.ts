@@ -6,6 +6,11 @@ import { warn } from "../core/errors.js";
 import { Answer } from "../core/host.js";
 import type { Work } from "../core/work.js";
 
+/** Strings and comments, whose words mean nothing. */
+const QUOTED = /'[^']*'|"[^"]*"|--.*|\/\*[^]*?\*\/|(\$\w*\$)[^]*?\1/g;
+const WRITE = /(^|;)\s*(insert|update|delete|merge|replace|truncate)\b/i;
+const WRITE_IN_WITH = /^\s*with\b[^]*[()]\s*((insert|merge)\s+into|update|delete\s+from)\s/i;
+
 /** The calls that have written in the transactions around them. */
 const writers = new WeakSet<Work>();
 
@@ -22,8 +27,8 @@ export function wrote(call: Work, adapter: Adapter<unknown>): Answer {
 }
 
 /** Adapters call this before a write that is not part of a step's transaction. */
-export function checkStrayWrite(response: "throw" | "warn" = "throw"): void {
-  currentWork()?.checkStrayWrite(response);
+export function checkStrayWrite(): void {
+  currentWork()?.checkStrayWrite();
 }
 
 /** Adapters call this before each statement in a transaction, which `handle` identifies. */
@@ -36,12 +41,14 @@ export function checkStatement(handle: unknown, text: unknown, isKnownWrite = fa
   }
 }
 
+/** Whether the text is certain to write, even after a comment, a statement or a `WITH` clause. */
 export function isWrite(statement: unknown): boolean {
-  const write = /^\s*(insert|update|delete|merge|replace)\b/i;
-  return typeof statement === "string" && write.test(statement);
+  if (typeof statement !== "string") return false;
+  const words = statement.replace(QUOTED, " ");
+  return WRITE.test(words) || WRITE_IN_WITH.test(words);
 }
 
-/** This also finds a write after a comment, after another statement, or in a `WITH` clause. */
+/** Whether the text may write. */
 function hasWrite(text: unknown): boolean {
   const inner = /([();\n]|\*\/)[ \t]*(insert|update|delete|merge)\s/i;
   return isWrite(text) || (typeof text === "string" && inner.test(text));
