@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test driver")]
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -14,9 +15,29 @@ use oncegate_client::{
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 
 static CLIENT: OnceLock<Client> = OnceLock::new();
+static CLOSED_CLIENT: OnceLock<Client> = OnceLock::new();
+
+/// A result. The action "unrecordable" stands for one with a member that cannot be encoded.
+#[derive(Deserialize)]
+struct Returned(Value);
+
+impl Serialize for Returned {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.0 != "unrecordable" {
+            return self.0.serialize(serializer);
+        }
+        let charge = BTreeMap::from([((1, 2), "JSON has no such key")]);
+        BTreeMap::from([("items", [BTreeMap::from([("charge", charge)])])]).serialize(serializer)
+    }
+}
+
+fn client_for(command: &Value) -> &'static Client {
+    if command["closed"] == true { &CLOSED_CLIENT } else { &CLIENT }.get().unwrap()
+}
 
 async fn read() -> Value {
     let line = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await.unwrap();
@@ -45,31 +66,31 @@ async fn act(action: Value) -> Result<Value, BoxError> {
     }
 }
 
-async fn work(grant: Grant) -> Result<Value, BoxError> {
+async fn work(grant: Grant) -> Result<Returned, BoxError> {
     loop {
         emit(json!({ "fence": grant.fence, "lost": grant.is_lease_lost() }));
         let action = read().await;
         match action.as_str() {
             Some("report") => {}
             Some("await loss") => grant.lease_lost().await,
-            _ => return act(action).await,
+            _ => return act(action).await.map(Returned),
         }
     }
 }
 
-async fn item_work(grant: Grant, payload: Value) -> Result<Value, BoxError> {
+async fn item_work(grant: Grant, payload: Value) -> Result<Returned, BoxError> {
     let result = if let Some(millis) = payload["block_ms"].as_u64() {
         let result = json!({ "lost": grant.is_lease_lost() });
         #[allow(clippy::disallowed_methods, reason = "the work must block its thread")]
         std::thread::sleep(Duration::from_millis(millis));
         result
     } else if payload == "ask" {
-        work(grant).await?
+        work(grant).await?.0
     } else {
         act(payload).await?
     };
     emit(json!("executed"));
-    Ok(result)
+    Ok(Returned(result))
 }
 
 fn key_text(key: &Value) -> String {
@@ -77,12 +98,12 @@ fn key_text(key: &Value) -> String {
     uuid.or(key.as_str().map(str::to_owned)).unwrap_or_else(|| key.to_string())
 }
 
-fn plain(result: Value) -> Value {
-    json!({ "result": result })
+fn plain(result: Returned) -> Value {
+    json!({ "result": result.0 })
 }
 
-fn detailed(outcome: Outcome<Value>) -> Value {
-    json!({ "result": outcome.value, "replayed": outcome.replayed })
+fn detailed(outcome: Outcome<Returned>) -> Value {
+    json!({ "result": outcome.value.0, "replayed": outcome.replayed })
 }
 
 fn failure(error: &Error, command: &Value) -> Value {
@@ -100,7 +121,7 @@ fn failure(error: &Error, command: &Value) -> Value {
 /// Boxed, because the work can call it again.
 fn run(command: Value) -> BoxFuture<'static, Result<Value, Error>> {
     Box::pin(async move {
-        let (client, operation) = (CLIENT.get().unwrap(), command["operation"].as_str().unwrap());
+        let (client, operation) = (client_for(&command), command["operation"].as_str().unwrap());
         let (key, payload) = (key_text(&command["key"]), &command["payload"]);
         if command["detailed"] == true {
             client.execute(operation, key, payload, work).await.map(detailed)
@@ -111,7 +132,7 @@ fn run(command: Value) -> BoxFuture<'static, Result<Value, Error>> {
 }
 
 async fn run_batch(command: &Value) -> Vec<Result<Value, Error>> {
-    let (client, operation) = (CLIENT.get().unwrap(), command["operation"].as_str().unwrap());
+    let (client, operation) = (client_for(command), command["operation"].as_str().unwrap());
     let items = command["items"].as_array().unwrap();
     let items = Vec::from_iter(items.iter().map(|it| (key_text(&it[0]), it[1].clone())));
     if command["detailed"] == true {
@@ -179,8 +200,9 @@ fn connect(endpoints: Vec<String>, api_key: &str) -> Client {
 async fn main() {
     let (endpoints, api_key, timeout): (Option<Vec<String>>, String, u64) =
         serde_json::from_value(read().await).unwrap();
-    let client = endpoints.map_or_else(Client::in_memory, |it| connect(it, &api_key));
-    CLIENT.set(client.timeout(Duration::from_secs(timeout))).unwrap();
+    let new = || endpoints.clone().map_or_else(Client::in_memory, |it| connect(it, &api_key));
+    CLOSED_CLIENT.get_or_init(new).close().await;
+    CLIENT.set(new().timeout(Duration::from_secs(timeout))).unwrap();
     loop {
         // Spawning checks that the client's futures are `Send`.
         emit(tokio::spawn(execute(read().await)).await.unwrap());

@@ -14,7 +14,7 @@ use crate::batcher::{Batcher, ITEMS_MAX};
 use crate::in_flight::InFlight;
 use crate::key::spellings;
 use crate::lease::Lease;
-use crate::outcome::{replayed, store_error, store_result};
+use crate::outcome::{encode, replayed, store_error, store_result};
 use crate::pacer::Pacer;
 use crate::protocol::{Claimed, Protocol, Request, merged};
 use crate::transport::Transport;
@@ -145,7 +145,7 @@ impl Client {
     {
         let key = key.to_string();
         let payload = serde_json::to_value(payload).map_err(Error::invalid)?;
-        self.protocol.in_flight.track(self.claim_and_run(operation, key, payload, work)).await
+        self.protocol.in_flight.track(self.claim_and_run(operation, key, payload, work))?.await
     }
 
     async fn claim_and_run<T, F>(
@@ -166,8 +166,8 @@ impl Client {
         let error = match work(lease.grant.clone()).await {
             Ok(_) if lease.grant.unfinished().is_some() => "the journal is unfinished".into(),
             Ok(value) => {
-                let json = serde_json::to_value(&value);
-                store_result(&lease, json).await?;
+                let json = encode(&value);
+                store_result(lease, json).await?;
                 return Ok(Outcome { value, replayed: false });
             }
             Err(error) => error,
@@ -206,8 +206,7 @@ impl Client {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, BoxError>>,
     {
-        let batch = self.batch(operation, items, Into::into, work);
-        let outcomes = self.protocol.in_flight.track_batch(batch).await;
+        let outcomes = self.batch(operation, items, Into::into, work).await;
         outcomes.into_iter().map(|outcome| outcome.map(|it| it.value)).collect()
     }
 
@@ -223,8 +222,7 @@ impl Client {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, BoxError>>,
     {
-        let batch = self.batch(operation, items, |key| key.to_string(), work);
-        self.protocol.in_flight.track_batch(batch).await
+        self.batch(operation, items, |key| key.to_string(), work).await
     }
 
     async fn batch<K, P, T, F>(
@@ -261,11 +259,14 @@ impl Client {
 
     /// Waits up to two request timeouts for the runs and protected requests that have begun, and
     /// for unused claims to be released. Call it before the runtime shuts down.
+    ///
+    /// From now on, this client and its clones refuse other runs with [`Error::Unavailable`],
+    /// unless running work awaits them in its own task.
     pub async fn close(&self) {
         let limit = self.protocol.request_timeout.saturating_mul(2);
         let started = Instant::now();
         // A server's graceful shutdown does not wait for a request whose client has left.
-        if timeout(limit, self.protocol.in_flight.others_ended()).await.is_err() {
+        if timeout(limit, self.protocol.in_flight.close()).await.is_err() {
             tracing::warn!("some runs or requests have not ended; keys may become indeterminate");
         }
 

@@ -35,7 +35,7 @@ pub enum Error {
     /// The work already ran, but its result was not stored or does not fit the result type.
     #[error(transparent)]
     NotReplayable(Problem),
-    /// The key could not be claimed before the deadline. The work was not called.
+    /// The key was not claimed in time, or the client is closed. The work was not called.
     #[error(transparent)]
     Unavailable(Problem),
     /// The work ran, but another attempt or an operator took the key first.
@@ -50,6 +50,14 @@ pub enum Error {
         /// The result of the work, or its final error.
         result: Value,
         /// Why it could not be stored.
+        source: BoxError,
+    },
+    /// JSON cannot hold the work's result, so its outcome is unknown.
+    #[error("the work's outcome is unknown, because {path} has no JSON form")]
+    Serialization {
+        /// The member that could not be encoded, such as `result.items[2].charge`.
+        path: String,
+        /// The encoder's error.
         source: BoxError,
     },
     /// The work failed, so its outcome is unknown.

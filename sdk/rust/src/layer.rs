@@ -129,8 +129,12 @@ fn detached<E: Send + 'static>(
     let next: Next<E> =
         Box::new(move |request| next(request).map(|it| it.or_else(unsent::recover)).boxed());
     let in_flight = layer.protocol.in_flight.clone();
-    let execution = in_flight.track(layer.protect(request, next)).boxed();
+    let admitted = in_flight.track(layer.protect(request, next)).map(FutureExt::boxed);
     Box::pin(async move {
+        let execution = match admitted {
+            Ok(execution) => execution,
+            Err(error) => return Ok(failure(&error, StatusCode::SERVICE_UNAVAILABLE)),
+        };
         let result = tokio::spawn(execution.in_current_span()).await;
         result.unwrap_or_else(|_| Ok(message::problem(StatusCode::INTERNAL_SERVER_ERROR)))
     })

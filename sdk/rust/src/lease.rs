@@ -129,8 +129,7 @@ impl Lease {
     ) -> Self {
         let proof = proof(&request.name, body);
         let number = |name: &str| body[name].as_u64().unwrap_or_default();
-        // Older servers report only the remaining lease.
-        let lease_ms = body["lease_ms"].as_u64().unwrap_or(number("lease_expires_in_ms").max(2000));
+        let lease_ms = number("lease_ms");
         let renewal = merged(&proof, json!({ "lease": format!("{lease_ms}ms") }));
         let (sender, valid_until) = watch::channel(valid_until(body, sent));
         let journal = body["journal"].as_str();

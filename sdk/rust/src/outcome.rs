@@ -4,6 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use serde_path_to_error::Segment;
 
 use crate::lease::{Lease, marked};
 use crate::{BoxError, Error, Problem};
@@ -61,14 +62,31 @@ impl FinalError {
     }
 }
 
-/// Completes the key, without the result if that cannot be stored.
+/// The JSON form of a result, or the error that names the member which has none.
+pub(crate) fn encode(result: &impl Serialize) -> Result<Value, Error> {
+    serde_path_to_error::serialize(result, serde_json::value::Serializer).map_err(|error| {
+        let mut path = String::from("result");
+        for segment in error.path() {
+            if !matches!(segment, Segment::Seq { .. }) {
+                path.push('.');
+            }
+            path.push_str(&segment.to_string());
+        }
+        Error::Serialization { path, source: error.into_inner().into() }
+    })
+}
+
+/// Completes the key, without the result if that is too large. One without a form is unknown.
 pub(crate) async fn store_result(
-    lease: &Lease,
-    result: serde_json::Result<Value>,
+    lease: Box<Lease>,
+    result: Result<Value, Error>,
 ) -> Result<(), Error> {
     match result {
-        Ok(json) => store(lease, vec![json!({ "json": json })], json).await,
-        Err(error) => store(lease, Vec::new(), Value::Null).await.and(Err(not_replayable(error))),
+        Ok(json) => store(&lease, vec![json!({ "json": json })], json).await,
+        Err(error) => {
+            lease.report_unknown().await;
+            Err(error)
+        }
     }
 }
 

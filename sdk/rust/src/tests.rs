@@ -20,7 +20,10 @@ use crate::{BoxError, Client, Error, FinalError, Grant, IdempotencyLayer, Nothin
 const JOURNAL: &str = "idempotency-journal";
 
 fn granted() -> Value {
-    json!({"state": "claimed", "fence": 1, "lease_expires_in_ms": 600_000, "journal": "granted"})
+    json!({
+        "state": "claimed", "fence": 1, "lease_ms": 600_000, "lease_expires_in_ms": 600_000,
+        "journal": "granted",
+    })
 }
 
 /// A client whose calls all get `answer`, and the paths and bodies of those calls.
@@ -125,12 +128,12 @@ async fn close_gives_up_on_work_that_does_not_end() {
 }
 
 #[tokio::test]
-async fn each_close_waits_only_for_earlier_work() {
+async fn a_closed_client_serves_only_nested_runs() {
     let client = Client::in_memory().request_timeout(Duration::from_secs(3600));
     let may_end = Notify::new();
     let work = async |_| {
         may_end.notified().await;
-        Ok(())
+        Ok(client.run("jobs", "nested", 1, |_| async { Ok(()) }).await?)
     };
     let mut earlier = pin!(client.run("jobs", "earlier", 1, work));
     assert!(earlier.as_mut().now_or_never().is_none());
@@ -140,8 +143,11 @@ async fn each_close_waits_only_for_earlier_work() {
     assert!(first.as_mut().now_or_never().is_none());
     assert!(second.as_mut().now_or_never().is_none());
 
-    let mut later = pin!(client.run("jobs", "later", 1, |_| pending::<Result<(), BoxError>>()));
-    assert!(later.as_mut().now_or_never().is_none());
+    let later = client.run("jobs", "later", 1, |_| pending::<Result<(), BoxError>>());
+    assert!(matches!(later.await, Err(Error::Unavailable(_))));
+    let mut app: Router = Router::new().layer(IdempotencyLayer::new(client.clone(), |_| None));
+    let response = app.call(Request::post("/orders").body(String::new()).unwrap()).await;
+    assert_eq!(response.unwrap().status(), 503);
 
     may_end.notify_one();
     earlier.await.unwrap();
@@ -150,7 +156,7 @@ async fn each_close_waits_only_for_earlier_work() {
 }
 
 #[tokio::test]
-async fn close_waits_for_the_later_items_of_a_batch() {
+async fn close_waits_for_the_begun_items_of_a_batch_and_refuses_the_rest() {
     let client = Client::in_memory().request_timeout(Duration::from_secs(3600));
     let (begun, ended) = (Notify::new(), AtomicUsize::new(0));
     let work = async |_, _| {
@@ -164,7 +170,9 @@ async fn close_waits_for_the_later_items_of_a_batch() {
         client.close().await;
         ended.load(Ordering::Relaxed)
     };
-    assert_eq!(tokio::join!(batch, close).1, 300);
+    let (results, ended) = tokio::join!(batch, close);
+    assert_eq!(ended, 256);
+    assert!(results[256..].iter().all(|it| matches!(it, Err(Error::Unavailable(_)))));
 }
 
 #[tokio::test]
@@ -177,7 +185,11 @@ async fn close_inside_the_work_does_not_wait_for_that_work() {
     let run = tokio::time::timeout(Duration::from_secs(60), client.run("jobs", "k", 1, work));
     assert_eq!(run.await.unwrap().unwrap(), 7);
 
-    let batch = client.run_batch("jobs", [("item", 1)], |grant, _| work(grant));
+    let client = Client::in_memory().request_timeout(Duration::from_secs(3600));
+    let batch = client.run_batch("jobs", [("item", 1)], async |_, _| {
+        client.close().await;
+        Ok(7)
+    });
     let results = tokio::time::timeout(Duration::from_secs(60), batch).await.unwrap();
     assert!(matches!(results[..], [Ok(7)]));
 }
