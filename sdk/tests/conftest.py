@@ -7,7 +7,6 @@ from contextlib import ExitStack, closing
 from fnmatch import fnmatchcase
 from functools import partial
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from databases import Relay, Servers, connect, query
@@ -178,16 +177,6 @@ def url(request: pytest.FixtureRequest, databases: Servers) -> str:
 @pytest.fixture
 def journal(url: str) -> Journal:
     return Journal(partial(connect, url))
-
-
-@pytest.fixture
-def without_legacy(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Fails a test of the manual's code if an error was copied, even if the handler hid that."""
-    copy = Mock(side_effect=AssertionError("the manual's code needs a copied error"))
-    for method in ("encode", "decode"):
-        monkeypatch.setattr(f"oncegate._journal.legacy.copies.ErrorCopier.{method}", copy)
-    yield
-    copy.assert_not_called()
 
 
 @pytest.fixture

@@ -7,18 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
-import oncegate
 import pytest
 from harness import HERE, TIMEOUT, LossyProxy, free_ports
 from host_harness import LEFT_UNKNOWN, PAID_ONCE
-from oncegate.testing import InMemoryClient
-from test_python_guarantee import (
-    assert_inner_errors_decide_no_outer_key,
-    fail,
-    load_copy,
-    next_run,
-    raising,
-)
 from test_recipes import running
 
 on_demand = pytest.mark.on_demand
@@ -153,37 +144,22 @@ def test_gevent_keeps_a_lease_over_tls_while_its_hub_is_blocked(cluster, certifi
 
 
 @on_demand
-def test_eventlet_pays_once_and_warns_only_beside_a_django_database(cluster, key):
+def test_eventlet_is_refused_only_beside_a_django_database(cluster, key):
     program = """if True:
         import eventlet
         eventlet.monkey_patch()
-        import io, logging, sys, oncegate
+        import sys, oncegate
         from django.conf import settings
 
-        logging.basicConfig(stream=(log := io.StringIO()))
         if sys.argv[3] == "django":
             database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
             settings.configure(DATABASES={"default": database})
         with oncegate.Client(sys.argv[1], "dev") as client:
             for result in (1, 2):
-                print(client.run("jobs", sys.argv[2] + sys.argv[3], 1, lambda grant: result))
-        print(log.getvalue().count("use gevent"))
+                try:
+                    print(client.run("jobs", sys.argv[2], 1, lambda grant: result))
+                except oncegate.OncegateError as error:
+                    print(str(error).split()[-1])
     """
-    assert run_program(program, cluster.endpoints[0], key, "django") == ["1", "1", "1"]
-    assert run_program(program, cluster.endpoints[0], key, "plain") == ["1", "1", "0"]
-
-
-@on_demand
-def test_copy_of_0_10_decides_no_key(tmp_path):
-    checkout = os.environ["ONCEGATE_CHECKOUT"]
-    archive = ["git", "-C", checkout, "archive", "d3b3aca4:sdk/python/src/oncegate"]
-    subprocess.run(["tar", "-xC", tmp_path], input=subprocess.check_output(archive), check=True)
-    released = load_copy("released", tmp_path)
-
-    client = InMemoryClient()
-    for key, kind in enumerate([released.NothingSent, released.FinalError]):
-        fail(client, key, raising(kind()))
-        assert next_run(client, key) == "IndeterminateError"
-    inner = released.testing.InMemoryClient()
-    errors = [oncegate.NothingSent(), oncegate.FinalError()]
-    assert_inner_errors_decide_no_outer_key(inner, InMemoryClient(), *errors)
+    assert run_program(program, cluster.endpoints[0], key, "django") == ["gevent", "gevent"]
+    assert run_program(program, cluster.endpoints[0], key, "plain") == ["1", "1"]

@@ -19,7 +19,7 @@ class Claims(Server):
     def respond(self, request, body):
         action, call = request.path.rsplit("/", 1)[1], json.loads(body)
         answer = {"state": "claimed", "fence": 1, "token": "t", "lease_expires_in_ms": 600_000}
-        answer |= {"handle": "h", "headers": []}
+        answer |= {"lease_ms": 600_000, "handle": "h", "headers": []}
         answer |= {"journal": self.journal} if self.journal else {}
         if "attempt" not in call:
             self.action, self.report = action, call

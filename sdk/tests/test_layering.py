@@ -11,7 +11,7 @@ from typing import NamedTuple
 import pytest
 
 SDK = Path(__file__).parent.parent
-FLOORS = ("core", "hosts", "legacy")
+FLOORS = ("core", "hosts")
 PARTS = [
     "header",
     "begin",
@@ -114,37 +114,20 @@ def test_every_core_has_the_same_parts(language: str) -> None:
     assert [part for part in PARTS if part not in names] == []
 
 
-def test_no_guide_or_example_gives_a_step_a_rule_that_copies_errors() -> None:
-    root = SDK.parent
-    examples = [*root.glob("examples/*/*.py"), *root.glob("examples/*/*.ts")]
-    code = {path: path.read_text() for path in examples}
-    folders = ["docs", "docs/guides", "docs/journal", "sdk/docs"]
-    for page in (it for folder in folders for it in (root / folder).glob("*.md")):
-        code[page] = "".join(re.findall(r"```.*?```", page.read_text(), re.DOTALL))
-
-    # A worker's `run` has an option of the same name, and keeps no journal.
-    rule = re.compile(r"^(?!client\.run).*\b(final_on|finalOn|errorClasses)\b", re.MULTILINE)
-    assert examples and [path for path, text in code.items() if rule.search(text)] == []
-
-
 @pytest.mark.parametrize(
     ("language", "floor", "line", "fault"),
     [
         ("python", "core", "from ..hosts.driver import Driver", "imports hosts"),
-        ("python", "core", "    from .. import legacy", "imports legacy"),
+        ("python", "core", "    from .. import hosts", "imports hosts"),
         ("python", "core", "import psycopg", "names a library"),
-        ("python", "hosts", "from ..legacy.position import objection", "imports legacy"),
-        ("python", "legacy", "from ...journal import Journal", "imports the facade"),
+        ("python", "hosts", "from ...journal import Journal", "imports the facade"),
         ("typescript", "core", 'import { HOST } from "../hosts/libraries.js";', "imports hosts"),
         ("typescript", "core", 'import type { Pool } from "pg";', "names a library"),
-        ("typescript", "hosts", '} from "../legacy/copies.js";', "imports legacy"),
         ("typescript", "core", 'import "../../journal.js";', "imports the facade"),
         ("go", "core", '\t"example.com/oncegate/internal/hosts"', "imports hosts"),
         ("go", "core", '\t"github.com/jackc/pgx/v5"', "names a library"),
-        ("go", "hosts", '\t"example.com/oncegate/internal/legacy"', "imports legacy"),
         ("java", "core", "import oncegate.internal.hosts.Jpa;", "imports hosts"),
         ("java", "core", 'Class.forName("org.hibernate.Session");', "names a library"),
-        ("java", "hosts", "import static oncegate.internal.legacy.Copy.of;", "imports legacy"),
     ],
 )
 def test_an_injected_import_is_found(

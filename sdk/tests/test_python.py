@@ -97,13 +97,6 @@ def test_cancelled_claim_is_released(client, proxy, key):
     assert client.run("jobs", key, 1, lambda grant: "ran") == "ran"
 
 
-def test_result_that_is_not_json_completes_the_key(client, key):
-    with pytest.raises(TypeError):
-        client.run("jobs", key, 1, lambda grant: object())
-    with pytest.raises(oncegate.NotReplayableError):
-        client.run("jobs", key, 1, lambda grant: "again")
-
-
 def test_nothing_sent_releases_only_the_innermost_key(client, key):
     def refuse(grant):
         raise oncegate.NothingSent

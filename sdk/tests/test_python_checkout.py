@@ -1,6 +1,7 @@
 """An existing Django checkout under `ATOMIC_REQUESTS`, with the decorator and the outbox."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 from importlib import import_module
 from typing import Any
 from unittest.mock import DEFAULT, Mock
@@ -12,7 +13,7 @@ from django.db import IntegrityError, connection, connections, transaction
 from django.http import Http404
 from django.test import Client, override_settings
 from django.utils import timezone
-from journal_harness import HEADER, decoded, marker
+from journal_harness import HEADER, blocked, decoded, marker
 from oncegate.journal import current_attempt
 from test_python_django import configure_django
 
@@ -125,7 +126,7 @@ def charge_and_write(shop: Any, declines: bool = False) -> None:
 def test_a_call_that_writes_only_warns(
     shop: Any, status: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("oncegate.journal._verify.IS_ENABLED", True)
+    monkeypatch.setattr("oncegate._journal.core.verify.IS_ENABLED", True)
     charge_and_write(shop, declines=status == 402)
     first = post("plain", f"{HEADER}; verify")
     assert (first.status_code, decoded(marker(first))["warnings"]) == (status, ["unsaved-changes"])
@@ -157,7 +158,6 @@ def test_a_call_that_has_written_can_be_refunded(shop: Any) -> None:
     assert post("plain").status_code == 404
 
 
-@pytest.mark.usefixtures("without_legacy")
 def test_rejections_without_a_charge_are_final(shop: Any) -> None:
     shop.charge.side_effect = [stripe.CardError("Declined.", None, None)]
     for _ in range(2):
@@ -180,10 +180,15 @@ def test_a_request_without_a_journal_stays_atomic(shop: Any) -> None:
     assert (shop.charge.call_count, shop.Order.objects.count()) == (3, 0)
 
 
-def test_an_after_commit_hook_runs_at_most_once(shop: Any) -> None:
-    hook = Mock(side_effect=ConnectionError)
+@pytest.mark.parametrize("fault", [None, ConnectionError, SystemExit])
+def test_there_is_no_success_without_an_on_commit_hook(shop: Any, fault: Any) -> None:
+    hook = Mock(side_effect=fault)
     shop.after_order.side_effect = lambda: transaction.on_commit(hook) or 201
-    assert [post("plain").status_code for _ in range(2)] == [500, 201]
+    with suppress(SystemExit):  # Like a crash, this lets the attempt write nothing more.
+        assert post("plain").status_code == (500 if fault else 201)
+    resent = post("plain")
+    expected = (500, blocked("view")) if fault else (201, "complete")
+    assert (resent.status_code, marker(resent)) == expected
     assert (hook.call_count, shop.Order.objects.count()) == (1, 1)
 
 

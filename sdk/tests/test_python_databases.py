@@ -11,8 +11,17 @@ from typing import Annotated, Any
 import anyio
 import asyncpg
 import pytest
+from databases import connect, query
 from fastapi import Depends, FastAPI
 from fastapi import Request as HttpRequest
+from harness import TIMEOUT, wait_for
+from journal_harness import (
+    HEADER,
+    background,
+    marker,
+)
+from oncegate import FinalError
+from oncegate._journal.core import admin, pools
 from oncegate.asgi import JournalMiddleware
 from oncegate.journal import (
     Adapter,
@@ -20,22 +29,12 @@ from oncegate.journal import (
     BlockedError,
     Journal,
     JournalError,
-    _admin,
-    _pools,
 )
 from psycopg_pool import AsyncConnectionPool, ConnectionPool
 from sqlalchemy import Engine, create_engine, event, orm, text
 from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from starlette.testclient import TestClient
-
-from databases import connect, query
-from harness import TIMEOUT, wait_for
-from journal_harness import (
-    HEADER,
-    background,
-    marker,
-)
 
 Engines = Callable[..., Engine]
 ONE = {"pool_size": 1, "max_overflow": 0}
@@ -62,7 +61,7 @@ def engines(url: str) -> Iterator[Engines]:
 
 @pytest.fixture
 def short_stall(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_pools, "_STALL_SECONDS", 0.1)
+    monkeypatch.setattr(pools, "_STALL_SECONDS", 0.1)
 
 
 def shop(
@@ -245,11 +244,10 @@ def test_asynchronous_sessions_are_flushed(url: str) -> None:
         engine = create_async_engine(url.replace(":", "+asyncpg:", 1))
         journal = AsyncJournal(async_sessionmaker(engine))
         for work in (add, pytest.fail):
-            with pytest.raises(IntegrityError) as raised:
+            with pytest.raises(FinalError, match="IntegrityError"):
                 await (await journal.begin(HEADER)).transaction(
                     "save", work, final_on=IntegrityError
                 )
-            assert raised.value.orig.__cause__.constraint_name == "positive"
         await engine.dispose()
 
     asyncio.run(main())
@@ -278,7 +276,7 @@ def test_an_adapter_hands_the_step_its_own_transaction() -> None:
         insert = "INSERT INTO payments VALUES (1)"
         for _ in range(2):
             attempt = journal.begin(HEADER)
-            with pytest.raises(TypeError):
+            with pytest.raises(FinalError):
                 attempt.transaction("a", lambda it: int(it.execute(insert)), final_on=TypeError)
             assert attempt.transaction("b", lambda it: it.execute(insert).lastrowid) == 1
         assert db.execute("SELECT id FROM payments").fetchall() == [(1,)]
@@ -290,7 +288,7 @@ def test_a_locked_table_is_migrated_later(
 ) -> None:
     query(url, "ALTER TABLE oncegate_steps DROP COLUMN error, DROP COLUMN provider_key")
     with closing(connect(url)) as db, monkeypatch.context() as patch:
-        patch.setattr(_admin, "_MIGRATION_TRIES", 1)
+        patch.setattr(admin, "_MIGRATION_TRIES", 1)
         db.cursor().execute("BEGIN")
         db.cursor().execute("SELECT * FROM oncegate_steps")
         journal.create_tables()

@@ -9,10 +9,9 @@ import django
 import pytest
 import stripe
 from django.conf import settings
-from django.core.exceptions import ValidationError
-from django.db import IntegrityError, connection, transaction
+from django.db import connection, transaction
 from journal_harness import HEADER, marker
-from oncegate.journal import BlockedError, JournalError, _scope
+from oncegate.journal import BlockedError, JournalError
 
 
 @cache
@@ -44,7 +43,6 @@ def header(key: str) -> str:
     return HEADER.replace('"k"', f'"{key}"')
 
 
-@pytest.mark.usefixtures("without_legacy")
 def test_a_resumed_view_keeps_its_id_and_its_task(shop: Any, header: str) -> None:
     client = import_module("django.test").Client(raise_request_exception=False)
     order = {"reference": "resumed", "amount": "12.00"}
@@ -65,7 +63,6 @@ def test_a_resumed_view_keeps_its_id_and_its_task(shop: Any, header: str) -> Non
         assert response.json() == {"reference": ["order with this reference already exists."]}
 
 
-@pytest.mark.usefixtures("without_legacy")
 def test_a_decline_frees_the_order(shop: Any, header: str, monkeypatch: pytest.MonkeyPatch) -> None:
     client, order = import_module("django.test").Client(), {"reference": "poor", "amount": "1"}
     monkeypatch.setattr(shop, "charge", Mock(side_effect=[stripe.CardError("No.", None, None)]))
@@ -75,36 +72,8 @@ def test_a_decline_frees_the_order(shop: Any, header: str, monkeypatch: pytest.M
     assert not shop.Order.objects.filter(reference="poor")
 
 
-def test_validation_errors_keep_their_codes(shop: Any, header: str) -> None:
-    serializer, invalid = shop.OrderSerializer(data={"amount": 1}), shop.serializers.ValidationError
-    for work in (lambda _: serializer.is_valid(raise_exception=True), pytest.fail):
-        with pytest.raises(invalid) as raised:
-            shop.journal.begin(header).transaction("save", work, final_on=invalid)
-        assert raised.value.get_codes() == {"reference": ["required"]}
-
-
-def test_errors_of_the_orm_keep_their_details(shop: Any, header: str) -> None:
-    shop.Order.objects.create(reference="taken", amount=1)
-    twin = shop.Order(reference="taken", amount=1)
-    for _ in range(2):
-        step = shop.journal.begin(header).transaction
-        with pytest.raises(ValidationError) as raised:
-            step("clean", lambda _: twin.full_clean(), final_on=ValidationError)
-        assert raised.value.messages == ["Order with this Reference already exists."]
-        with pytest.raises(IntegrityError) as raised:
-            step("save", lambda _: twin.save(), final_on=IntegrityError)
-        assert raised.value.__cause__.sqlite_errorname == "SQLITE_CONSTRAINT_UNIQUE"
-        with pytest.raises(shop.Order.DoesNotExist):
-            step("get", lambda _: shop.Order.objects.get(id=0), final_on=lambda _: True)
-
-
-def test_on_commit_and_models_are_reported(
-    shop: Any, header: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    _scope._logged.clear()
+def test_a_model_is_no_result(shop: Any, header: str) -> None:
     attempt = shop.journal.begin(header)
-    attempt.transaction("task", lambda _: transaction.on_commit(list))
-    assert "step 'task' uses on_commit" in caplog.text
     with pytest.raises(BlockedError, match=r"step 'save'.*Order"):
         attempt.transaction("save", lambda _: shop.Order.objects.create(reference="m", amount=1))
     assert not shop.Order.objects.filter(reference="m")

@@ -5,7 +5,6 @@ import json
 import sys
 from collections.abc import Callable
 from contextlib import closing, suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -17,15 +16,11 @@ from databases import query
 from harness import Server
 from journal_harness import HEADER, blocked
 from oncegate import FinalError, NothingSent
+from oncegate._journal.core.finish import FINAL_ERROR
 from oncegate.journal import AsyncJournal, Journal
-from oncegate.journal._core import FINAL_ERROR
-from starlette.exceptions import HTTPException
-
-
-@dataclass(slots=True)
-class Refused(Exception):
-    code: str
-    details: object = None
+from oncegate.testing import InMemoryClient
+from sqlalchemy import create_engine, text
+from sqlalchemy.exc import IntegrityError
 
 
 def raising(error: Exception) -> Callable[..., None]:
@@ -35,7 +30,7 @@ def raising(error: Exception) -> Callable[..., None]:
     return work
 
 
-def copies(journal: Journal, work: Callable[..., object], kind: str = "call") -> list[Any]:
+def attempts(journal: Journal, work: Callable[..., object], kind: str = "call") -> list[Any]:
     """The error without a journal, on the first attempt and on a replay."""
     errors = []
     for header, function in ((None, work), (HEADER, work), (HEADER, pytest.fail)):
@@ -45,48 +40,74 @@ def copies(journal: Journal, work: Callable[..., object], kind: str = "call") ->
     return errors
 
 
+class Unpaid(FinalError):
+    def __init__(self, code: object) -> None:
+        super().__init__("declined", {"code": code})
+
+    def __str__(self) -> str:
+        return f"unpaid: {self.args[0]}"
+
+
 @pytest.mark.parametrize(
-    "error",
-    [
-        Refused("funds", {"left": 3}),
-        FinalError("no \0 💳", [1], type="Declined"),
-        HTTPException(402, {"why": "funds"}, {"x-reason": "funds"}),
-        KeyError("order"),
-        FileNotFoundError(2, "gone"),
-    ],
+    "error", [FinalError("no \0 💳", [1], type="Declined"), Unpaid({"$oncegate": 1})]
 )
-def test_an_error_keeps_its_class_and_fields(journal: Journal, error: Exception) -> None:
-    for it in copies(journal, raising(error)):
-        assert (type(it), repr(it), vars(it)) == (type(error), repr(error), vars(error))
+def test_a_final_error_keeps_its_class_and_data(journal: Journal, error: FinalError) -> None:
+    for it in attempts(journal, raising(error)):
+        assert (type(it), str(it), vars(it)) == (type(error), str(error), vars(error))
 
 
-def test_a_large_error_keeps_its_small_fields(journal: Journal) -> None:
-    assert copies(journal, raising(Refused("funds", "💳" * 70_000))) == [Refused("funds")] * 3
-    assert len(journal.inspect(HEADER).steps["step"].error) < 1 << 16
+def test_a_large_error_loses_only_its_data(journal: Journal) -> None:
+    for it in attempts(journal, raising(Unpaid("💳" * 70_000))):
+        assert (type(it), it.data) == (Unpaid, None)
 
 
-def test_a_stored_name_imports_nothing(journal: Journal, url: str) -> None:
-    copies(journal, raising(KeyError()))
-    for name, kind in (("Unheard", FinalError), ("Refused", Refused)):
-        stored = {"type": name, "message": "", "lineage": ["wave.Error", "builtins.SystemExit"]}
-        query(url, f"UPDATE oncegate_steps SET error = '{json.dumps(stored)}'")
-        with pytest.raises(kind):
-            journal.begin(HEADER).call("step", pytest.fail, final_on=Refused)
+def assert_is_plain(error: Any, name: str) -> None:
+    assert (type(error), error.type, error.data) == (FinalError, name, None)
+    assert (error.__cause__, error.__context__) == (None, None)
+    assert str(error) == f"the work failed with {name}"
+
+
+def test_nothing_of_a_matched_error_is_kept(journal: Journal, url: str) -> None:
+    def work(_: object) -> None:
+        with engine.begin() as db:
+            db.execute(text("INSERT INTO logins VALUES (:it), (:it)"), {"it": "hidden"})
+
+    query(url, "CREATE TABLE logins (password text UNIQUE)")
+    engine = create_engine(url.replace(":", "+psycopg:", 1))
+    errors = attempts(journal, work)
+    client = InMemoryClient()
+    for _ in range(2):
+        with pytest.raises(FinalError) as raised:
+            client.run("jobs", "k", 1, work, final_on=IntegrityError)
+        errors.append(raised.value)
+    engine.dispose()
+
+    for error in errors:
+        assert_is_plain(error, "IntegrityError")
+    assert "hidden" not in journal.inspect(HEADER).steps["step"].error
+
+
+def test_a_copied_error_opens_as_a_final_error(journal: Journal, url: str) -> None:
+    attempts(journal, raising(KeyError()))
+    stored = {"type": "Error", "message": "no", "data": {"card": 4}, "args": ["no"]}
+    stored["lineage"] = ["wave.Error"]
+    query(url, f"UPDATE oncegate_steps SET error = '{json.dumps(stored)}'")
+    with pytest.raises(FinalError, match=r"^no$") as raised:
+        journal.begin(HEADER).call("step", pytest.fail)
+    assert (raised.value.type, raised.value.data) == ("Error", None)
     assert "wave" not in sys.modules
 
 
 @pytest.mark.parametrize("library", [httpx, requests])
-def test_an_http_error_keeps_its_response_only(
+def test_an_http_response_is_kept_without_its_request(
     journal: Journal, library: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     with closing(Server()) as server:
         server.respond = lambda *_: (402, [], '{"code": "é"}')
         response = library.post(f"{server.url}?k=hidden", headers={"x": "hidden"}, json="hidden")
-    for it in copies(journal, lambda _: response.raise_for_status()):
-        assert (it.response.status_code, it.response.json()) == (402, {"code": "é"})
-    assert "hidden" not in journal.inspect(HEADER).steps["step"].error
-    assert journal.begin(None).call("step", lambda _: response).json() == {"code": "é"}
+    assert journal.begin(HEADER).call("step", lambda _: response).json() == {"code": "é"}
+    assert "hidden" not in journal.inspect(HEADER).steps["step"].result
 
 
 def test_a_deferred_constraint_can_be_final(journal: Journal, url: str) -> None:
@@ -98,8 +119,8 @@ def test_a_deferred_constraint_can_be_final(journal: Journal, url: str) -> None:
     with pytest.raises(psycopg.IntegrityError):
         (attempt := journal.begin(HEADER)).transaction("step", work)
     assert attempt.finish(409) == "incomplete"
-    for it in copies(journal, work, "transaction"):
-        assert (type(it), it.diag.constraint_name) == (psycopg.errors.UniqueViolation, "one")
+    for it in attempts(journal, work, "transaction"):
+        assert_is_plain(it, "UniqueViolation")
 
 
 def test_a_result_that_looks_tagged_is_unchanged(journal: Journal) -> None:
@@ -134,7 +155,7 @@ def test_without_a_journal_a_stuck_handler_is_logged(
         ("call", (), 402),
     ):
         assert not caplog.text
-        with suppress(KeyError):
+        with suppress(KeyError, FinalError):
             attempt = journal.begin(None)
             getattr(attempt, kind)("charge", raising(KeyError("card")), final_on=rule)
         assert attempt.finish(status) is None

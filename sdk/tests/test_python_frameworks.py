@@ -18,8 +18,8 @@ import werkzeug
 from harness import HERE, TRACING, wait_for
 from journal_harness import HEADER, PREFIX, background, fetch, marker
 from oncegate import wsgi
+from oncegate._journal.core.routes import Routes
 from oncegate.journal import Journal, JournalError
-from oncegate.journal._routes import Routes
 
 ALICE = {"authorization": "alice"}
 UNAUTHORIZED = (401, "not-begun"), (401, None)
@@ -37,9 +37,8 @@ class Shop:
     key: str = "k"
 
     def post(
-        self, code: str, path: str, pin: str = "", entry: str = "", **headers: str
+        self, code: str, path: str, pin: str = "", entry: str = "known", **headers: str
     ) -> tuple[int, str | None]:
-        """Without `entry`, this plays a gateway of 0.6.0."""
         header = HEADER.replace('"k"', f'"{self.key}"') + f'; required; database="{pin}"'
         header += f"; entry={entry}" if entry else ""
         headers |= {"x-code": code, "idempotency-journal": header}
@@ -181,23 +180,15 @@ def test_a_handler_that_begins_by_hand_contradicts_no_wrapper(tmp_path: Path) ->
     assert respond(lambda: background(journal.begin, header).result() and []) is None
 
 
-def test_behind_a_gateway_of_0_6_the_wrapper_must_be_outermost(shop: Shop) -> None:
+def test_the_prefix_needs_an_entry_and_leaves_no_trace(shop: Shop) -> None:
     path = f"{PREFIX}/payments?order=7"
-    status, refusal = shop.post("new", path, authorization="alice")
-    word, pin, _ = refusal.split('"')
-    assert (status, word) == (503, "wrong-database; database=")
-    assert "Traceback" not in shop.log.read_text()
-
+    pin = shop.learn_pin("new", "/payments")
+    assert shop.post("new", path, pin, "", **ALICE) == (404, 'refused; reason="header"')
     assert shop.post("new", path, pin) == (401, "not-begun")
-    assert shop.post("misplaced", path, pin) == (500, 'refused; reason="position"')
-    failure = shop.post("new", path, pin, authorization="alice", **{"x-fail": "1"})
-    assert failure == (500, "not-begun")
+    assert shop.post("new", path, pin, **ALICE, **{"x-fail": "1"}) == (500, "not-begun")
     assert shop.effects.read_text() == ""
 
-    assert shop.post("new", path, pin, authorization="alice") == (
-        200,
-        f'complete; database="{pin}"',
-    )
+    assert shop.post("new", path, pin, **ALICE) == (200, f'complete; database="{pin}"')
     [paths] = shop.effects.read_text().splitlines()
     assert "/payments?order=7" in paths and ".oncegate" not in paths
 

@@ -13,8 +13,9 @@ import pytest
 from databases import connect, query
 from harness import HERE
 from journal_harness import HEADER, background, decide, decoded
+from oncegate._journal.core import statements
 from oncegate.asgi import JournalMiddleware
-from oncegate.journal import AsyncJournal, BlockedError, Journal, JournalError, _sql, schema
+from oncegate.journal import AsyncJournal, BlockedError, Journal, JournalError, schema
 from oncegate.testing import InMemoryClient
 from sqlalchemy import create_engine, orm
 from starlette.applications import Starlette
@@ -29,7 +30,7 @@ INSERT = "INSERT INTO payments VALUES (1)"
 def test_the_published_statements_are_the_ones_that_run():
     page = (ROOT / "sdk/docs/contract.md").read_text()
     published = dict(re.findall(r"```sql\n-- (\w+)\n(.*?)```", page, re.DOTALL))
-    assert _sql.STATEMENTS.keys() - published.keys() == {
+    assert statements.STATEMENTS.keys() - published.keys() == {
         "now",
         "unfinished",
         "columns",
@@ -37,7 +38,7 @@ def test_the_published_statements_are_the_ones_that_run():
         "lock_schema",
     }
     for name, text in published.items():
-        assert text.split() == _sql.STATEMENTS[name].split()
+        assert text.split() == statements.STATEMENTS[name].split()
     assert ";\n".join(schema("postgresql")) in page
 
 

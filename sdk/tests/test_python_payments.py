@@ -94,7 +94,6 @@ def test_the_guide_shows_code_that_runs(guide: str) -> None:
     assert parts and [it for it in parts if it not in code] == []
 
 
-@pytest.mark.usefixtures("without_legacy")
 def test_a_second_key_cannot_pay_a_reserved_order(shop: TestClient, provider: Any) -> None:
     for provider.outage in (503, 401, 403, 409, 429):
         assert pay(shop, "first") == (500, "incomplete")
@@ -105,7 +104,6 @@ def test_a_second_key_cannot_pay_a_reserved_order(shop: TestClient, provider: An
     assert (provider.charges, provider.refunds) == ({"order": 1, "raced": 1}, {})
 
 
-@pytest.mark.usefixtures("without_legacy")
 def test_a_decline_or_a_refund_frees_the_order_once(shop: TestClient, provider: Any) -> None:
     assert pay(shop, "rival", reference="rival", seat="1A") == (201, "complete")
     for _ in range(2):  # A resend must not free the reservation of the later try.
@@ -118,7 +116,6 @@ def test_a_decline_or_a_refund_frees_the_order_once(shop: TestClient, provider: 
     assert (provider.charges["order"], provider.refunds) == (2, {"order": 1})
 
 
-@pytest.mark.usefixtures("without_legacy")
 @pytest.mark.parametrize("is_checked", [True, False])
 def test_a_deferred_constraint_is_final_only_if_the_step_checks_it(
     journal: Journal, url: str, is_checked: bool
@@ -156,29 +153,6 @@ def test_an_own_key_charges_once_for_all_submissions(
         assert (intent.id, intent["status"], intent.metadata.order) == ("pi_1", "succeeded", "7")
         assert attempt.call("nested", lambda _, it=intent: {"all": [it]}) == {"all": [intent]}
     assert provider.charges == {"7": 1} and SECRET not in stored(url)
-
-
-def test_a_card_error_keeps_its_fields(journal: Journal, provider: Any, url: str) -> None:
-    for source in (None, HEADER, HEADER):
-        with pytest.raises(stripe.CardError) as raised:
-            journal.begin(source).call(
-                "charge",
-                partial(charge, card=DECLINED, order=uuid.uuid4().hex),
-                final_on=stripe.CardError,
-            )
-        error = raised.value
-        assert (error.code, error.error.decline_code) == ("card_declined", "generic_decline")
-        assert (error.http_status, error.user_message) == (402, "Your card was declined.")
-    assert SECRET not in stored(url)
-    fresh = f"""if True:
-        import oncegate.journal, psycopg, stripe
-        attempt = oncegate.journal.Journal(lambda: psycopg.connect({url!r})).begin({HEADER!r})
-        try:
-            attempt.call("charge", exit, final_on=lambda error: error.http_status == 402)
-        except stripe.CardError as error:
-            print(error.error.decline_code, error.request_id)
-    """
-    assert subprocess.check_output([sys.executable, "-c", fresh]) == b"generic_decline req_local\n"
 
 
 class Checkout(Server):
@@ -226,7 +200,6 @@ def pay_with_adyen(journal: Journal, server: Checkout, key: str) -> tuple[str, s
     return result.psp, attempt.finish(201 if is_paid else 402)
 
 
-@pytest.mark.usefixtures("without_legacy")
 def test_only_a_definite_error_from_adyen_is_final(
     journal: Journal, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -11,16 +11,14 @@ from databases import query
 from fastapi import Depends, FastAPI, Request
 from journal_harness import HEADER, blocked, decide, decoded, marker
 from oncegate import asgi, wsgi
+from oncegate._journal.core import deferred, resume, scope, verify
+from oncegate._journal.hosts.sqlalchemy_sessions import tracking
 from oncegate.journal import (
     AsyncJournal,
     BlockedError,
     Journal,
-    _deferred,
-    _resume,
-    _scope,
-    _verify,
+    JournalError,
 )
-from oncegate.journal._sessions import tracking
 from sqlalchemy import Connection, create_engine, orm, text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
@@ -112,7 +110,7 @@ def test_only_committed_changes_complete_a_request(
 def test_a_later_attempt_blocks_until_the_commit_is_recorded(
     journal: Journal, db: orm.Session, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_resume, "_COMMIT_POLLS", 1)
+    monkeypatch.setattr(resume, "_COMMIT_POLLS", 1)
     journal.begin(HEADER).transaction("save", lambda _: db.add(Order(1)))
     with pytest.raises(BlockedError, match="another session"):
         journal.begin(HEADER).transaction("save", pytest.fail)
@@ -133,7 +131,7 @@ def test_lost_changes_are_reported_as_open_and_can_be_made_again(
         end(db)
         return attempt.finish(201)
 
-    monkeypatch.setattr(_resume, "_COMMIT_POLLS", 1)
+    monkeypatch.setattr(resume, "_COMMIT_POLLS", 1)
     report = decoded(pay("", orm.Session.rollback))
     assert (report["finished"], report["reason"]) == (1, "unrepeatable")
     assert pay(decide("again", report["steps"][0]), orm.Session.commit) == "complete"
@@ -143,28 +141,50 @@ def test_lost_changes_are_reported_as_open_and_can_be_made_again(
 def test_without_a_journal_the_step_only_warns(
     journal: Journal, db: orm.Session, url: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    _scope._logged.clear()
+    scope._logged.clear()
     journal.begin(None).transaction("save", lambda _: db.add(Order(1)))
     db.commit()
     assert rows(url) == [(1, None)]
     assert "a crash would block it; write through the session" in caplog.text
 
 
-def test_reads_and_committed_writes_defer_nothing(
-    journal: Journal, db: orm.Session, caplog: pytest.LogCaptureFixture
+def test_reads_and_earlier_changes_defer_nothing(
+    journal: Journal, db: orm.Session, url: str
 ) -> None:
-    _scope._logged.clear()
+    def audit(_: str) -> None:
+        db.add(Order(2))
+        db.commit()
+
     attempt = journal.begin(HEADER)
     db.add(Order(1))
-    attempt.transaction("read", lambda _: db.get(Order, 2))
-    db.rollback()
-    assert "another" not in caplog.text
-    attempt.transaction("commit", lambda _: db.add(Order(2)) or db.commit())
-    assert "a crash would repeat" in caplog.text
-    db.connection(execution_options={"isolation_level": "AUTOCOMMIT"})
-    attempt.transaction("autocommit", lambda _: db.add(Order(3)) or db.flush())
-    db.close()
-    assert attempt.finish(201) == "complete"
+    attempt.transaction("read", lambda _: db.get(Order, 2) or db.commit())
+    attempt.transaction("pay", lambda _: attempt.call("audit", audit, payload=1), with_calls=True)
+    assert (attempt.finish(201), len(rows(url))) == ("complete", 2)
+
+
+@pytest.mark.parametrize("level", ["READ COMMITTED", "AUTOCOMMIT"])
+@pytest.mark.parametrize("is_statement", [False, True])
+def test_a_commit_through_another_session_is_refused(
+    journal: Journal, db: orm.Session, url: str, level: str, is_statement: bool
+) -> None:
+    def save(_: object) -> None:
+        with suppress(JournalError), orm.Session(db.bind) as other:
+            other.connection(execution_options={"isolation_level": level})
+            if is_statement:
+                other.execute(text("INSERT INTO orders VALUES (1)"))
+            else:
+                other.add(Order(1))
+            other.commit()
+
+    attempt = journal.begin(HEADER)
+    with pytest.raises(JournalError, match="another session"):
+        attempt.transaction("save", save, final_on=Exception)
+    db.connection()  # This is the same connection, from the pool.
+    db.commit()
+    assert (attempt.finish(201), rows(url)) == ("incomplete", [])
+
+    journal.begin(None).transaction("save", save)
+    assert rows(url) == [(1, None)]
 
 
 @pytest.mark.parametrize(
@@ -216,8 +236,8 @@ def test_the_response_waits_for_the_teardown(
 def test_a_commit_after_the_end_lets_the_next_attempt_finish(
     journal: Journal, db: orm.Session, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_resume, "_COMMIT_POLLS", 600)
-    monkeypatch.setattr(_deferred, "_LATE_SECONDS", 60)
+    monkeypatch.setattr(resume, "_COMMIT_POLLS", 600)
+    monkeypatch.setattr(deferred, "_LATE_SECONDS", 60)
 
     async def main() -> None:
         engine = create_async_engine(url.replace(":", "+asyncpg:", 1))
@@ -227,7 +247,7 @@ def test_a_commit_after_the_end_lets_the_next_attempt_finish(
                 attempt = await AsyncJournal(engine).begin(HEADER.replace('"k"', '"other"'))
                 await attempt.transaction("save", lambda _: other.execute(insert))
                 assert await attempt.finish(201) == expected
-        await asyncio.gather(*_deferred._following)
+        await asyncio.gather(*deferred._following)
         await engine.dispose()
 
     for expected in ("incomplete", "complete"):
@@ -259,7 +279,7 @@ def test_a_result_is_read_before_the_flush_expires_it(url: str) -> None:
 def test_a_comment_neither_hides_a_write_nor_is_one(
     url: str, db: orm.Session, comment: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_verify, "IS_ENABLED", True)
+    monkeypatch.setattr(verify, "IS_ENABLED", True)
     journal = Journal(db.bind)
 
     def warnings(key: str, statement: str, is_foreign: bool = False) -> list[str]:

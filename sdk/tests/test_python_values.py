@@ -187,17 +187,6 @@ def test_serializers(client):
         client.run("jobs", "other", 1, pytest.fail, serializer=json)
 
 
-def test_result_without_a_json_form_is_carried_by_the_error(client):
-    cycle = [Decimal(1)]
-    cycle.append(cycle)
-    for n, result in enumerate([object(), float("nan"), cycle]):
-        with pytest.raises(oncegate.SerializationError) as info:
-            client.run("jobs", n, 1, lambda grant, result=result: result)
-        assert info.value.result is result
-        with pytest.raises(oncegate.NotReplayableError):
-            client.run("jobs", n, 1, pytest.fail)
-
-
 def test_decorators_take_ordinary_values_and_report_replays(client):
     replays = []
     options = {"key": lambda order, amount: order, "on_replay": replays.append}
@@ -244,24 +233,16 @@ def test_most_specific_rule_decides(client):
     assert "both" in str(raised(client, error, release_on=Declined, final_on=Declined))
 
 
-def test_final_error_is_replayed_as_its_own_class(client):
-    error = Expired(54, amount=Decimal("1.10"))
-    assert raised(client, error, final_on=Declined) is error
-    replayed = raised(client, KeyError(), final_on=Declined)
-    assert (type(replayed), str(replayed)) == (Expired, str(error))
-    assert vars(replayed) == {"code": 54, "amount": "1.10", "connection": None}
-    assert replayed.__cause__.replayed
-    generic = pickle.loads(pickle.dumps(raised(client, KeyError())))
-    assert (type(generic), generic.type, generic.data["code"]) == (
-        oncegate.FinalError,
-        "Expired",
-        54,
-    )
+def test_a_matched_error_is_a_plain_final_error_in_every_run(client):
+    first = raised(client, Expired(54, amount=1), final_on=Declined)
+    replayed = pickle.loads(pickle.dumps(raised(client, KeyError())))
+    for error in (first, replayed):
+        assert (type(error), error.type, error.data) == (oncegate.FinalError, "Expired", None)
+    assert (first.replayed, replayed.replayed) == (False, True)
 
 
-def test_builtin_and_final_error_subclasses_are_rebuilt(client):
-    for n, error in enumerate([KeyError("id"), PermissionError(13, "denied"), Blocked("XX")]):
-        raised(client, error, n, final_on=(KeyError, OSError))
-        replayed = raised(client, ValueError(), n, final_on=(KeyError, OSError))
-        assert (type(replayed), str(replayed)) == (type(error), str(error))
-    assert (replayed.country, replayed.data, replayed.replayed) == ("XX", {"list": 7}, True)
+def test_a_subclass_of_final_error_is_rebuilt(client):
+    error = raised(client, Blocked("XX"))
+    replayed = raised(client, ValueError())
+    assert (type(replayed), str(replayed)) == (Blocked, str(error))
+    assert (replayed.data, replayed.replayed) == ({"list": 7}, True)

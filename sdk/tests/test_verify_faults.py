@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-
 from databases import Servers
 from harness import EXHAUSTIVE, HERE, wait_for
 from journal_harness import COMMANDS
@@ -63,6 +62,7 @@ TABLE = {
     "keyless provider": Row(python("keyless_provider"), says="would wait"),
     "refunds in doubt": Row(python("refunds_when_in_doubt"), None, LATE_ERROR, "after a refund"),
     "refunds if unsaved": Row(python("refunds_if_unsaved"), None, 'error in "save"', "a refund"),
+    "after commit": Row(python("after_commit"), says="would wait"),
     "queue": Row(python("queues_a_task")),
     "named by row": Row(python("named_by_recorded_row")),
     "nested call": Row(python("nested_call"), policy=REQUIRED, database="postgresql"),
@@ -82,7 +82,6 @@ TABLE = {
     "lock and takeover": Row(
         python("lock_in_finally no-library"), "lost", says="finally", policy=TAKEOVER
     ),
-    "after commit": Row(python("after_commit"), "lost", "warning after-commit", "outbox"),
     "after response": Row(python("after_response"), "lost", "kill after the response", "outbox"),
     "swallowed in step": Row(
         python("swallows_error_in_step"), "lost", "503 from POST /charges", "swallows"
@@ -275,7 +274,7 @@ def test_library_makes_a_call_fail(client: str, new_shop: NewShop) -> None:
         (python("ignores_key"), RESUME, "steps"),
         (f"ONCEGATE_VERIFY=1 {python('no_step')}", RESUME, "steps"),
         (f"ONCEGATE_VERIFY=1 {python('named_by_row_without_key')}", RESUME, 'crash before "charge'),
-        (f"ONCEGATE_VERIFY=1 {python('after_commit')}", RESUME, "warning after-commit"),
+        (f"ONCEGATE_VERIFY=1 {python('fallback_key')}", RESUME, "warning fallback-key"),
     ],
     ids=["takeover", "no variable", "no step", "row name", "warning"],
 )

@@ -268,6 +268,12 @@ def lock_in_finally(order: Order) -> Response:
         order.sql(f"DELETE FROM locks WHERE id = '{order.id}'")
 
 
+def fallback_key(order: Order) -> Response:
+    attempt = order.begin()
+    attempt.call("note", lambda _: None, fallback_key="unused")
+    return order.pay(attempt)
+
+
 def after_commit(order: Order) -> Response:
     from django.conf import settings
     from django.db import connection, transaction

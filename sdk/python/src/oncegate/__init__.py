@@ -14,6 +14,7 @@ from ._errors import (
     OncegateError,
     SerializationError,
     UnavailableError,
+    UncommittedError,
 )
 from ._grant import Grant, current_grant
 from ._job import Outcome, RunOptions
@@ -40,6 +41,7 @@ __all__ = [
     "Serializer",
     "TypedSerializer",
     "UnavailableError",
+    "UncommittedError",
     "current_grant",
     "encode_key",
 ]

@@ -12,8 +12,8 @@ from typing import Any, ParamSpec, Self, TypeVar, Unpack
 from . import _background, _transactions
 from ._batcher import ITEMS_MAX, Batcher
 from ._failures import consume
-from ._grant import Grant, as_current, now
-from ._job import Job, Outcome, RunOptions, with_serializer
+from ._grant import Grant, as_current
+from ._job import Job, Outcome, RunOptions, check_surroundings, with_serializer
 from ._journal.core.finish import Declared
 from ._journal.hosts.context import slot_of
 from ._keys import Key
@@ -65,6 +65,7 @@ class AsyncClient:
         **options: Unpack[RunOptions],
     ) -> Outcome[T]:
         """Like `run`, and also tells whether the result was replayed."""
+        check_surroundings(self._protocol, options)
         declared = await declaration(options.get("journal"))
         job = Job(self._protocol, operation, key, payload, with_serializer(options, work), declared)
         return unwrap(await _run(job, work))
@@ -87,6 +88,7 @@ class AsyncClient:
         **options: Unpack[RunOptions],
     ) -> list[Outcome[T] | Exception]:
         """Like `run_batch`, and also tells which results were replayed."""
+        check_surroundings(self._protocol, options)
         protocol, options = self._batching(), with_serializer(options, work)
 
         async def run_item(key: Key, payload: Payload) -> Outcome[T] | Exception:
@@ -147,7 +149,7 @@ class AsyncClient:
         await self.aclose()
 
     def _batching(self) -> Protocol:
-        return replace(self._protocol, send=Batcher(self._transport).send, batch_began=now())
+        return replace(self._protocol, send=Batcher(self._transport).send)
 
     async def _close(self, closer: object) -> None:
         await self._protocol.drain(closer)

@@ -3,7 +3,10 @@
 import asyncio
 import json
 import uuid
+from collections.abc import Iterator
 from concurrent.futures import Future
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import Self
 from urllib.parse import urlencode
@@ -14,7 +17,9 @@ from ._grant import now
 from ._json import encode
 from ._protocol import Lease, Protocol, proof
 from ._recovery import log
-from ._running import current_owner
+from ._running import CLOSED, current_owner
+
+_enclosing: ContextVar["Claim | None"] = ContextVar("oncegate.claim", default=None)
 
 
 class Claim:
@@ -39,7 +44,8 @@ class Claim:
         # The request of an attempt that may have been granted unnoticed.
         self._unanswered: bytes | None = None
         self._lease: Lease | None = None
-        self._began = protocol.batch_began or now()
+        enclosing = _enclosing.get()
+        self._is_nested = bool(enclosing and not enclosing._is_closed)
         self._owner = current_owner()
         self._end: asyncio.Future[None] | None = None
 
@@ -58,6 +64,19 @@ class Claim:
             claimed = await asyncio.wrap_future(self.acquire())
             if not isinstance(claimed, Lease) or self.start(claimed):
                 return claimed
+
+    def is_unwelcome(self) -> bool:
+        """A closed client serves only the runs that running work needs for its end."""
+        return self._protocol.running.get().is_closed and not self._is_nested
+
+    @contextmanager
+    def enclosing(self) -> Iterator[None]:
+        """Surrounds the work."""
+        token = _enclosing.set(self)
+        try:
+            yield
+        finally:
+            _enclosing.reset(token)
 
     def release(self) -> Future[None]:
         """Release the grant of work that started, but had no effect."""
@@ -83,7 +102,9 @@ class Claim:
     async def _acquire(self) -> Lease | JsonObject:
         self._task, deadline = asyncio.current_task(), now() + self._protocol.timeout
         if not (self._end or self._is_closed):
-            self._end = self._protocol.running.get().add(self._began, self._owner)
+            if self.is_unwelcome():
+                raise UnavailableError(CLOSED)
+            self._end = self._protocol.running.get().add(self._owner)
         try:
             while True:
                 self._abandon()
@@ -93,7 +114,7 @@ class Claim:
                 body, sent = await self._attempt(deadline)
                 if body["state"] != "claimed":
                     return body
-                self._lease = Lease(self._protocol, self._name, body, sent, self._began)
+                self._lease = Lease(self._protocol, self._name, body, sent)
                 if not (self._is_closed or self._lease.grant.lease_lost):
                     return self._lease
                 self._abandon()
@@ -124,7 +145,7 @@ class Claim:
             if "token" not in error.problem:
                 raise
             # This attempt's own grant has expired.
-            expired = {"state": "claimed", "attempt_no": 1, "lease_expires_in_ms": 0}
+            expired = {"state": "claimed", "attempt_no": 1, "lease_ms": 0, "lease_expires_in_ms": 0}
             return error.problem | expired, now()
 
     def _close(self) -> None:

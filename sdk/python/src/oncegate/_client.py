@@ -63,8 +63,8 @@ class Client:
         `NothingSent` or `FinalError`, or is listed in `release_on` or `final_on`. Other failures
         raise a subclass of `OncegateError`.
 
-        The work must be over when it returns. A result such as a generator or an unfinished future
-        raises `TypeError`, and leaves the outcome unknown.
+        The work must be over when it returns. A result that JSON cannot hold, such as a generator
+        or a future, raises `SerializationError`, and leaves the outcome unknown.
         """
         return self.execute(operation, key, payload, work, **options).value
 
@@ -153,9 +153,11 @@ class Client:
         return decorate
 
     def close(self) -> None:
-        """Wait briefly for running work and the release of unused claims, and disconnect."""
+        """Refuse new runs, and wait briefly for running work and the release of unused claims."""
         if _background.is_started():
             _background.submit(self._client._close(current_owner())).result()
+        else:
+            self._client._protocol.running.get().is_closed = True
 
     def __enter__(self) -> Self:
         return self

@@ -37,10 +37,7 @@ class FinalError(Exception):
 
 
 def meaning_of(kind: type) -> object:
-    """A process can have several copies of this package, each with classes of its own.
-
-    Copies before 0.11.0 lack the attribute, so their errors are ordinary ones.
-    """
+    """A process can have several copies of this package, each with classes of its own."""
     return getattr(kind, "_oncegate_meaning", None)
 
 
@@ -60,12 +57,6 @@ def final_bases() -> list[type[FinalError]]:
     """The `FinalError` of each copy, and last this one's."""
     others = [kind for kind in Exception.__subclasses__() if kind is not FinalError]
     return [*filter(is_final_class, others), FinalError]
-
-
-class UnfinishedWork(TypeError):
-    """The work returned more work. No rule for errors may release or complete its key."""
-
-    _oncegate_meaning = "unknown"
 
 
 class OncegateError(Exception):
@@ -95,17 +86,27 @@ class IndeterminateError(OncegateError):
 
 
 class NotReplayableError(OncegateError):
-    """The work already ran, but its result was too large to store or is not JSON."""
-
-
-class SerializationError(NotReplayableError, TypeError, ValueError):
-    """The work ran and its key is completed, but its `result` could not be converted."""
+    """The work already ran, but its result was too large to store or cannot be decoded."""
 
     result: Any = None
+    """What the work returned, if this call ran it."""
+
+
+class SerializationError(OncegateError, TypeError, ValueError):
+    """JSON cannot hold the work's `result`, so its outcome is unknown."""
+
+    result: Any = None
+    _oncegate_meaning = "unknown"
+
+
+class UncommittedError(OncegateError):
+    """The work returned before its writes were committed, so its outcome is unknown."""
+
+    _oncegate_meaning = "unknown"
 
 
 class UnavailableError(OncegateError):
-    """The key could not be claimed before the deadline. The work was not called."""
+    """The key was not claimed in time, or the client is closed. The work was not called."""
 
 
 class LeaseLostError(OncegateError):

@@ -1,11 +1,9 @@
 """What an exception from the work means for its key, and how a final one is stored."""
 
 import base64
-import json
-import traceback
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import Literal
+from typing import Any, Literal
 
 from ._errors import (
     FinalError,
@@ -17,7 +15,6 @@ from ._errors import (
     meaning_of,
 )
 from ._json import encode, json_form
-from ._redaction import Redaction
 
 ExceptionTypes = type[Exception] | tuple[type[Exception], ...]
 
@@ -47,42 +44,50 @@ class Policy:
                 return "final"
         return "unknown"
 
-    def rebuild(self, body: bytes) -> Exception:
-        """The stored error, as its own class if the policy covers that, else as a `FinalError`."""
-        stored = json.loads(body.removeprefix(MARKER))
-        match stored:
-            case {"type": str(name), "message": str(message)}:
-                generic = FinalError(message, stored.get("data"), type=name)
-                generic.replayed = True
-            case _:
-                raise ValueError("not a stored error")
-        named = [it for it in family([*final_bases(), *self._final]) if type_name(it) == name]
-        exact = [it for it in named if qualified(it) == stored.get("class")]
-        if exact or len(set(named)) == 1:
-            with suppress(Exception):
-                return _instantiate((exact or named)[-1], stored, generic)
-        return generic
 
-
-def responses(error: BaseException, is_required: bool) -> list[JsonObject]:
-    """The completions for a final error, from the most to the least detailed."""
-    try:
-        message = str(error)
-    except Exception:
-        message = ""
-    redaction = Redaction(error, _or_none, is_required)
-    attributes = redaction.attributes(vars(error))
-    args = redaction.arguments()
-    message = redaction.message(message, args)
+def as_final(error: BaseException) -> FinalError:
+    """Any other error may hold secrets, so only the name of its class is kept."""
     if is_final_error(error):
-        details = {"data": _or_none(error.data)}
-        details["attributes"] = {k: v for k, v in attributes.items() if not hasattr(FinalError, k)}
-    else:
-        details = {"data": attributes}
-    name = str(error.type) if is_final_error(error) else type(error).__name__
-    short = {"type": name, "message": message[:_SHORT_MESSAGE], "data": None}
-    short["class"] = qualified(type(error))
-    whole = short | details | {"message": message, "args": args if None not in args else None}
+        return error
+    name = type(error).__name__
+    return FinalError(f"the work failed with {name}", type=name)
+
+
+def stored_form(error: FinalError, max_message: int | None = None) -> JsonObject:
+    """The caller encodes `data`."""
+    text = Exception.__str__(error)[:max_message]
+    stored = {"type": str(error.type), "message": text, "data": error.data}
+    with suppress(Exception):
+        stored["message"] = str(error)[:max_message]
+    if stored["message"] != text:  # The class's `__str__` will make the message from it again.
+        stored["text"] = text
+    return stored | {"class": _qualified(type(error))}
+
+
+def rebuild(stored: Any) -> FinalError:
+    """Undo `stored_form`. A subclass comes back without any attributes of its own."""
+    match stored:
+        case {"type": str(name), "message": str(message)}:
+            pass
+        case _:
+            raise ValueError("not a stored error")
+
+    # This form is a copy of another library's error, whose attributes are in `data`.
+    if "args" in stored and "attributes" not in stored:
+        return FinalError(message, type=name)
+
+    # The parameters of a subclass's `__init__` are unknown, so it is not called.
+    kind = _class_of(stored)
+    error = kind.__new__(kind, message)
+    error.args = (stored.get("text", message),)
+    vars(error).update(type=name, data=stored.get("data"))
+    return error
+
+
+def responses(error: FinalError) -> list[JsonObject]:
+    """The completions for a final error, from the most to the least detailed."""
+    whole = stored_form(error) | {"data": _or_none(error.data)}
+    short = stored_form(error, _SHORT_MESSAGE) | {"data": None}
     bodies = (base64.b64encode(MARKER + encode(it) + b"\n").decode() for it in (whole, short))
     return [{"response": {"status": 200, "headers": _HEADERS, "body_base64": it}} for it in bodies]
 
@@ -96,30 +101,19 @@ def consume(results: Iterable[object]) -> None:
 
 def is_consumed(error: BaseException) -> bool:
     """Whether the error has left a `run` of any copy of this package."""
-    if getattr(error, "_consumed", False):
-        return True
-
-    # A copy before 0.11.0 does not mark another copy's errors, but its frames are in the traceback.
-    for frame, _ in traceback.walk_tb(error.__traceback__):
-        names = frame.f_globals
-        is_run = str(names.get("__name__")).endswith(("._runner", "._async_client"))
-        if is_run and {"Job", "Lease"} <= names.keys() and not hasattr(names["Job"], "convert"):
-            return True
-    return False
+    return getattr(error, "_consumed", False)
 
 
-def _instantiate(kind: type[Exception], stored: JsonObject, generic: FinalError) -> Exception:
-    """Like unpickling, but without calling `__init__`, whose parameters are unknown."""
-    args = [stored["message"]] if stored.get("args") is None else stored["args"]
-    error = kind.__new__(kind, *args)
-    error.args = tuple(args)
-    if is_final_error(error):
-        vars(error).update(stored.get("attributes", {}) | vars(generic))
-    else:
-        vars(error).update(generic.data or {})
-        error.__cause__ = generic
-    str(error)  # It can depend on an attribute that was not stored.
-    return error
+def _class_of(stored: JsonObject) -> type[FinalError]:
+    kinds = list(filter(is_final_class, family(final_bases())))
+    path = stored.get("class") or next(iter(stored.get("lineage", ())), None)
+    exact = [kind for kind in kinds if _qualified(kind) == path]
+    named = [kind for kind in exact or kinds if kind.type == stored["type"]]
+    if exact:
+        return (named or exact)[-1]
+
+    # A deploy has moved the class, or another language's client has stored the error.
+    return named[0] if len(set(named)) == 1 else FinalError
 
 
 def classes_of(types: ExceptionTypes) -> set[type[Exception]]:
@@ -135,11 +129,7 @@ def family(classes: Iterable[type[Exception]]) -> Iterator[type[Exception]]:
         yield from family(kind.__subclasses__())
 
 
-def type_name(kind: type[Exception]) -> str:
-    return kind.type if is_final_class(kind) else kind.__name__
-
-
-def qualified(kind: type) -> str:
+def _qualified(kind: type) -> str:
     return f"{kind.__module__}.{kind.__qualname__}"
 
 

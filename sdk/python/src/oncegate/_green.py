@@ -7,14 +7,14 @@ the logging handlers, cannot be shared with one.
 """
 
 import asyncio
-import logging
 import os
 import sys
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from functools import cache
 from importlib import import_module
 from typing import ParamSpec, TypeVar
+
+from ._errors import OncegateError
 
 Action = Callable[[], object]
 P = ParamSpec("P")
@@ -89,18 +89,12 @@ def messenger() -> Callable[[Action], None]:
     return send
 
 
-def warn_if_unsupported() -> None:
-    """A refusal would break the programs that make no query, such as one that only pays."""
+def require_supported() -> None:
     patcher = sys.modules.get("eventlet.patcher")
     if patcher and patcher.is_monkey_patched("thread") and _django_refuses_loops():
-        _warn_of_eventlet()
-
-
-@cache
-def _warn_of_eventlet() -> None:
-    logging.getLogger("oncegate").warning(
-        "under eventlet, Django refuses every query once this client has run; use gevent"
-    )
+        raise OncegateError(
+            "under eventlet, Django would refuse every query once this client has run; use gevent"
+        )
 
 
 def _django_refuses_loops() -> bool:

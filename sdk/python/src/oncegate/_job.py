@@ -1,11 +1,13 @@
 """A claim for a function call, and the storage of its outcome."""
 
 import base64
+import inspect
 import json
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
 
 from . import _failures
@@ -18,19 +20,18 @@ from ._errors import (
     NotReplayableError,
     OncegateError,
     SerializationError,
-    UnfinishedWork,
 )
 from ._journal.core.errors import JournalError
 from ._journal.core.finish import FINAL_ERROR
 from ._journal.core.step import Core
 from ._journal.hosts.context import slot_of
-from ._json import json_form
+from ._json import encode, json_form
 from ._keys import Key, spellings
 from ._protocol import Lease, Protocol
 from ._recovery import log
+from ._results import flaw_of, unmasked
 from ._serializer import Inferred, Serializer
-from ._transactions import watching_transactions
-from ._unfinished import find_unfinished, is_generator_function
+from ._transactions import require_no_transaction, requiring_commit
 from .journal import AsyncJournal, Journal
 
 T = TypeVar("T")
@@ -49,7 +50,9 @@ class RunOptions(TypedDict, total=False):
     release_on: _failures.ExceptionTypes
     """Exceptions that prove that the work had no effect, like `NothingSent`."""
     final_on: _failures.ExceptionTypes
-    """Exceptions to store and raise again on every replay, like `FinalError`."""
+    """Exceptions that every run raises as a `FinalError`, whose `type` names their class."""
+    outside_transaction: bool
+    """Declares that the work writes nothing in the database transaction around the call."""
     serializer: Serializer
     """Converts the result. By default, it is restored to the work's return annotation."""
     journal: Journal | AsyncJournal
@@ -76,6 +79,12 @@ def with_serializer(options: RunOptions, work: Callable[..., object]) -> RunOpti
     return {"serializer": Inferred(work), **options}
 
 
+def check_surroundings(protocol: Protocol, options: RunOptions) -> None:
+    """Call this on the caller's own thread or task, before any claim."""
+    if protocol.is_durable and not options.get("outside_transaction"):
+        require_no_transaction()
+
+
 class Job(Claim):
     def __init__(
         self,
@@ -90,14 +99,14 @@ class Job(Claim):
         terms: JsonObject = {
             name: f"{round(value * 1000)}ms" if isinstance(value, int | float) else value
             for name, value in options.items()
-            if name != "journal"
+            if name not in ("journal", "outside_transaction")
         }
         self._serializer: Serializer = terms.pop("serializer")
         if not all(hasattr(self._serializer, method) for method in ("encode", "decode")):
             raise TypeError("a serializer needs the methods encode and decode")
         # The application's own serializer may drain a generator.
         serializer = self._serializer
-        if isinstance(serializer, Inferred) and is_generator_function(serializer.function):
+        if isinstance(serializer, Inferred) and _is_generator_function(serializer.function):
             raise TypeError("calling a generator function runs none of its work; return a list")
         self._policy = _failures.Policy(terms.pop("release_on", ()), terms.pop("final_on", ()))
         self._has_returned = False
@@ -112,35 +121,33 @@ class Job(Claim):
     @contextmanager
     def working(self, lease: Lease) -> Iterator[None]:
         """Surrounds the work and the conversion of its result, which may drain an iterator."""
-        with watching_transactions(self._name["operation"]), slot_of(lease.grant).active():
+        commit = requiring_commit() if self._protocol.is_durable else nullcontext()
+        with self.enclosing(), commit, slot_of(lease.grant).active():
             yield
 
     def convert(self, result: object) -> Converted:
-        """Raise `UnfinishedWork` if the result shows that the work has not happened."""
+        """Raise `SerializationError` if JSON cannot hold the result."""
         self._has_returned = True
-        encoded = result
         try:
             encoded = self._serializer.encode(result)
-            stored = json_form(encoded)
         except Exception as error:
-            # Only now is the result searched, so whatever can be stored is accepted.
-            if kind := find_unfinished(encoded):
-                raise UnfinishedWork(
-                    f"the work returned unfinished work ({kind}), so its outcome is unknown; "
-                    "finish that inside the work, and return its results"
-                ) from error
-            return Converted([], result, _unusable(result, error))
+            flaw = f"the serializer raised {type(error).__name__} for the result"
+            raise unrecordable(result, flaw) from error
+        try:
+            stored = json.loads(encode(encoded, unmasked))
+        except Exception as error:
+            raise unrecordable(result, flaw_of(encoded)) from error
 
         completions = [{"json": json_form(stored)}]  # `decode` may change its argument.
         try:
             # The first caller gets the same value as a replay.
             decoded = self._serializer.decode(stored)
         except Exception as error:
-            return Converted(completions, result, _unusable(result, error))
+            return Converted(completions, result, _undecodable(result, error))
         return Converted(completions, decoded, Outcome(decoded, replayed=False))
 
     def complete(self, lease: Lease, converted: Converted) -> Future[Outcome[Any] | Exception]:
-        """Complete the key, without the result if that cannot be stored."""
+        """Complete the key, without the result if that is too large."""
         if attempt := _unfinished(lease):
             return submit(_report_unknown(lease, _reason(attempt)))
         return submit(_store(lease, converted.completions, converted.result, converted.outcome))
@@ -157,15 +164,17 @@ class Job(Claim):
                 self._is_started = False
                 return submit(self._release_after(error))
             case "final":
-                responses = _failures.responses(error, slot_of(lease.grant).is_required)
-                return submit(_store(lease, responses, error, error))
+                final = _failures.as_final(error)
+                return submit(_store(lease, _failures.responses(final), final, final))
         return submit(_report_unknown(lease, error))
 
     def replay(self, body: JsonObject) -> Outcome[Any] | Exception:
         try:
             stored = base64.b64decode(body["response"]["body_base64"])
             if stored.startswith(_failures.MARKER):
-                return self._policy.rebuild(stored)
+                final = _failures.rebuild(json.loads(stored.removeprefix(_failures.MARKER)))
+                final.replayed = True
+                return final
             return Outcome(self._serializer.decode(json.loads(stored or "null")), replayed=True)
         except Exception as error:
             failure = NotReplayableError("the work already ran, but its result cannot be decoded")
@@ -194,11 +203,27 @@ class Job(Claim):
         return error
 
 
-def _unusable(result: object, cause: Exception) -> SerializationError:
-    error = SerializationError(f"the work ran, but its result is unusable: {cause}")
+def unrecordable(result: object, flaw: str) -> SerializationError:
+    remedy = "finish all work before returning, and return plain data or pass a serializer"
+    error = SerializationError(f"the work's outcome is unknown, because {flaw}; {remedy}")
+    error.result = result
+    return error
+
+
+def _undecodable(result: object, cause: Exception) -> NotReplayableError:
+    error = NotReplayableError("the work ran, but its result cannot be decoded")
     error.result = result
     error.__cause__ = cause
     return error
+
+
+def _is_generator_function(function: Callable[..., object]) -> bool:
+    while isinstance(function, partial):
+        function = function.func
+    if not inspect.isgeneratorfunction(function):
+        return inspect.isasyncgenfunction(function)
+    # A generator under `types.coroutine` is awaited.
+    return not function.__code__.co_flags & inspect.CO_ITERABLE_COROUTINE
 
 
 def _marker(lease: Lease) -> JsonObject:

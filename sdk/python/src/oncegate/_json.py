@@ -11,13 +11,13 @@ from typing import Any
 from uuid import UUID
 
 
-def encode(value: object) -> bytes:
+def encode(value: object, convert: Callable[[Any], object] = lambda it: it) -> bytes:
     """Raise `TypeError` or `ValueError` if the value has no JSON form."""
     try:
         try:
             text = _dumps(value)
         except TypeError:
-            text = _dumps(simplify(value))
+            text = _dumps(simplify(value, convert))
     except RecursionError:
         raise ValueError("the value contains itself or is nested too deeply") from None
     return text.encode(errors="backslashreplace")  # A lone surrogate becomes a JSON escape.
@@ -62,7 +62,8 @@ def simplify(value: Any, convert: Callable[[Any], object] = lambda it: it) -> ob
             return [simplify(item, convert) for item in value]
         case Set():
             # The order of iteration differs between processes.
-            return sorted(map(json_form, value), key=lambda item: _dumps(item, sort_keys=True))
+            items = [json.loads(encode(item, convert)) for item in value]
+            return sorted(items, key=lambda item: _dumps(item, sort_keys=True))
         case Mapping():
             return _members(value, convert)
     if is_model(type(value)):

@@ -28,8 +28,8 @@ class Protocol:
     prefix: str = ""
     recovery: PerProcess[Recovery] = field(default_factory=lambda: PerProcess(Recovery))
     running: PerProcess[Running] = field(default_factory=lambda: PerProcess(Running))
-    # Every item of a batch counts as begun with it, so that closing waits for its later chunks.
-    batch_began: float | None = None
+    is_durable: bool = True
+    """Whether records outlast the process, which those of a client for tests do not."""
 
     async def call(
         self,
@@ -67,7 +67,7 @@ class Protocol:
         """Give unused claims a last chance to be released. A closer also waits for running work."""
         deadline = now() + 2 * self.request_timeout
         if closer is not None:
-            await self.running.get().wait(closer, deadline)
+            await self.running.get().close(closer, deadline)
         try:
             await self.recovery.get().wait(None, deadline)
         except UnavailableError as error:
@@ -88,29 +88,23 @@ def proof(name: JsonObject, granted: JsonObject) -> JsonObject:
 class Lease:
     """A grant that is renewed until `renewal` is cancelled."""
 
-    def __init__(
-        self, protocol: Protocol, name: JsonObject, body: JsonObject, sent: float, began: float
-    ) -> None:
-        """`began` is the time at which its job or request began."""
+    def __init__(self, protocol: Protocol, name: JsonObject, body: JsonObject, sent: float) -> None:
         self.body, self.proof = body, proof(name, body)
         self.grant = Grant(body["fence"], body["attempt_no"], _valid_until(body, sent))
         self.grant.journal = body.get("journal")
         self._protocol = protocol
-        self._began = began
         self.renewal = asyncio.create_task(self._renew())
 
     async def report(self, path: str, outcome: JsonObject) -> JsonObject:
         # A report outlasts its claim if the caller is cancelled.
-        end = self._protocol.running.get().add(self._began)
+        end = self._protocol.running.get().add()
         try:
             return (await self._protocol.call(path, encode(self.proof | outcome)))[0]
         finally:
             end.cancel()
 
     async def _renew(self) -> None:
-        # Older servers report only the remaining lease.
-        lease_ms = self.body.get("lease_ms") or max(self.body["lease_expires_in_ms"], 2000)
-        request = encode(self.proof | {"lease": f"{lease_ms}ms"})
+        request = encode(self.proof | {"lease": f"{self.body['lease_ms']}ms"})
         valid_until = self.grant._valid_until
         while True:
             interval = max((valid_until - now()) / 3, 0.1)

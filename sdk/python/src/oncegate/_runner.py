@@ -11,13 +11,14 @@ from typing import Any, Self, TypeVar
 
 from . import _green
 from ._background import submit
-from ._errors import JsonObject, UnfinishedWork
+from ._errors import JsonObject, UnavailableError
 from ._grant import Grant
-from ._job import Job, Outcome, RunOptions
+from ._job import Job, Outcome, RunOptions, check_surroundings, unrecordable
 from ._journal.core.finish import Declared
 from ._journal.hosts.context import slot_of
 from ._keys import Key
 from ._protocol import Lease, Protocol
+from ._running import CLOSED
 from .journal._api import blocking_declaration
 
 T = TypeVar("T")
@@ -84,7 +85,8 @@ class Runner:
     def run(
         self, items: Sequence[tuple[Key, object]], operation: str, options: RunOptions
     ) -> list[Outcome[Any] | Exception]:
-        _green.warn_if_unsupported()
+        _green.require_supported()
+        check_surroundings(self._protocol, options)
         declared = blocking_declaration(options.get("journal"))
         try:
             for index, (key, payload) in enumerate(items):
@@ -117,6 +119,10 @@ class Runner:
             self._outcomes[index] = error
         elif not isinstance(lease := claimed.result(), Lease):
             self._outcomes[index] = self._jobs[index].replay(lease)
+        elif self._reports and self._jobs[index].is_unwelcome():
+            # The process may exit before a batch has run all the items that it has claimed.
+            self._reports.append(self._jobs[index].release())
+            self._outcomes[index] = UnavailableError(CLOSED)
         elif self._jobs[index].start(lease):
             self._outcomes[index] = self._execute(self._jobs[index], lease, payload)
         else:
@@ -128,7 +134,7 @@ class Runner:
                 returned = self._termination.interruptible(self._work, lease.grant, payload)
                 if inspect.iscoroutine(returned):
                     returned.close()
-                    raise UnfinishedWork("the work returned a coroutine; use AsyncClient")
+                    raise unrecordable(returned, "result is a coroutine, so use AsyncClient")
                 result = job.convert(returned)
         except BaseException as error:
             slot_of(lease.grant).finish_blocking(Declared(job.status(error)))

@@ -2,10 +2,11 @@
 
 import asyncio
 import threading
-from typing import NamedTuple
 
 from ._grant import now
 from ._recovery import log
+
+CLOSED = "the client is closed, so the work was not called"
 
 
 def current_owner() -> object:
@@ -16,33 +17,26 @@ def current_owner() -> object:
         return threading.get_ident()
 
 
-class _Work(NamedTuple):
-    began: float
-    owner: object
-
-
 class Running:
     """It belongs to the background thread."""
 
     def __init__(self) -> None:
-        self._work: dict[asyncio.Future[None], _Work] = {}
+        self.is_closed = False
+        self._owners: dict[asyncio.Future[None], object] = {}
 
-    def add(self, began: float, owner: object = None) -> asyncio.Future[None]:
+    def add(self, owner: object = None) -> asyncio.Future[None]:
         """Return a future to cancel at the end."""
         end: asyncio.Future[None] = asyncio.Future()
-        self._work[end] = _Work(began, owner)
-        end.add_done_callback(self._work.pop)
+        self._owners[end] = owner
+        end.add_done_callback(self._owners.pop)
         return end
 
-    async def wait(self, closer: object, deadline: float) -> None:
-        """Wait for the work that has begun by now, and for the reports of its outcomes."""
-        called = now()
+    async def close(self, closer: object, deadline: float) -> None:
+        """Admit no further work, and wait for the running work and the reports of its outcomes."""
+        self.is_closed = True
 
-        def is_awaited(work: _Work) -> bool:
-            # The closer's own work cannot end meanwhile, as when a signal handler interrupts it.
-            return work.began <= called and work.owner != closer
-
-        while pending := [end for end, work in self._work.items() if is_awaited(work)]:
+        # The closer's own work cannot end meanwhile, as when a signal handler interrupts it.
+        while pending := [end for end, owner in self._owners.items() if owner != closer]:
             if now() >= deadline:
                 return log.warning("work is still running, so its key may become indeterminate")
             await asyncio.wait(pending, timeout=deadline - now())

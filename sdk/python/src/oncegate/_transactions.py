@@ -1,41 +1,66 @@
-"""Warns of a transaction that is still open when the work's key is completed.
-
-If that transaction rolls back, the work's rows are lost, and every retry gets the stored success.
-Work that only calls a provider is correct there, so nothing is refused.
-"""
+"""Keeps a key from being completed while its work's rows can still be rolled back."""
 
 import functools
+import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from importlib import import_module
-from typing import Any
+from typing import Any, NamedTuple
 from weakref import WeakSet, ref
 
-from ._journal.hosts.writes import is_write
-from ._recovery import log
+from ._errors import OncegateError, UncommittedError
+from ._journal.hosts.sqlalchemy_sessions import observing
+from ._running import current_owner
 
-# SQLAlchemy has no current transaction, so its events name the sessions and connections that have
-# begun one in this context, and the transactions in which the running work writes.
-_holders: ContextVar[tuple[ref[Any], ...]] = ContextVar("oncegate.holders", default=())
-_watched: ContextVar[WeakSet[Any] | None] = ContextVar("oncegate.watched", default=None)
+_REFUSAL = (
+    "the work cannot commit the {} transaction around it, so a rollback would lose its rows while "
+    "retries get its result; begin the transaction inside the work, or pass "
+    "outside_transaction=True if the work writes nothing in it"
+)
+_UNCOMMITTED = (
+    "the work returned before its SQLAlchemy writes were committed, so its outcome is unknown; "
+    "commit inside the work"
+)
+_TEST_PHASE = "PYTEST_CURRENT_TEST"
+# A server that a fixture has started inherits the variable, but runs no test.
+_INHERITED_PHASE = os.environ.get(_TEST_PHASE)
+
+
+class _Holder(NamedTuple):
+    """A session or a connection, and the task or thread that has begun its transaction."""
+
+    reference: ref[Any]
+    owner: object
+
+
+# SQLAlchemy has no current transaction, so its events name the holders of this context.
+_holders: ContextVar[tuple[_Holder, ...]] = ContextVar("oncegate.holders", default=())
+# The holders whose transactions a test will roll back.
+_of_tests: WeakSet[Any] = WeakSet()
+
+
+def require_no_transaction() -> None:
+    """Raise inside a transaction that only the caller can end."""
+    if any(map(_is_in_transaction, _django_connections())):
+        raise OncegateError(_REFUSAL.format("Django"))
+
+    # A task that was started inside a block may well outlive it, and write elsewhere.
+    own = [it.reference() for it in _open_holders() if it.owner == current_owner()]
+    if any(_is_in_block(holder) and holder not in _of_tests for holder in own):
+        raise OncegateError(_REFUSAL.format("SQLAlchemy"))
 
 
 @contextmanager
-def watching_transactions(operation: str) -> Iterator[None]:
-    """Surrounds the work."""
+def requiring_commit() -> Iterator[None]:
+    """Surrounds the work, and raises if that returns with uncommitted writes."""
     listen()
-    transactions = WeakSet(filter(None, (holder.get_transaction() for holder in _open_holders())))
-    token = _watched.set(transactions)
-    try:
+    holders = (it.reference() for it in _open_holders())
+    with observing(None, [it for it in holders if hasattr(it, "dirty")]) as watch:
         yield
-    finally:
-        _watched.reset(token)
-    # The work has succeeded, so no failure of this check may change its outcome.
-    with suppress(Exception):
-        if any(transaction.is_active for transaction in transactions) or _is_in_django_block():
-            _warn(operation)
+    if any(change.holder() not in _of_tests for change in watch.left):
+        raise UncommittedError(_UNCOMMITTED)
 
 
 def listen() -> None:
@@ -51,44 +76,59 @@ def _listen() -> None:
     if not hasattr(library.engine.Connection, "get_transaction"):  # It is older than 1.4.
         return
     session = import_module("sqlalchemy.orm").Session
-    library.event.listen(session, "after_transaction_create", _note_beginning)
-    library.event.listen(session, "after_attach", _note_write)
+    library.event.listen(session, "after_transaction_create", _note_session)
     library.event.listen(library.engine.Engine, "begin", _note_beginning)
-    library.event.listen(library.engine.Engine, "after_cursor_execute", _note_statement)
 
 
-def _open_holders() -> list[Any]:
-    holders = (reference() for reference in _holders.get())
-    return [holder for holder in holders if holder and holder.get_transaction() is not None]
+def _note_session(session: Any, transaction: Any) -> None:
+    if transaction.parent is not None:
+        return
+    _note_beginning(session)
+
+    # This is SQLAlchemy's recipe for tests, in which a session's commit only ends a savepoint.
+    is_joined = getattr(session, "join_transaction_mode", None) == "create_savepoint"
+    if is_joined and hasattr(session.bind, "get_transaction") and not _is_in_block(session.bind):
+        _of_tests.add(session.bind)
 
 
-def _note_beginning(holder: object, *_: object) -> None:
-    _holders.set(tuple(map(ref, {holder, *_open_holders()})))
+def _note_beginning(holder: object) -> None:
+    others = [it for it in _open_holders() if it.reference() is not holder]
+    _holders.set((*others, _Holder(ref(holder), current_owner())))
+
+    phase = os.environ.get(_TEST_PHASE, "")
+    if phase.endswith("(setup)") and phase != _INHERITED_PHASE:
+        _of_tests.add(holder)
+    else:
+        _of_tests.discard(holder)
 
 
-def _note_statement(connection: object, cursor: object, text: str, *_: object) -> None:
-    if _watched.get() is not None and is_write(text):
-        _note_write(connection)
+def _open_holders() -> list[_Holder]:
+    return [it for it in _holders.get() if _has_transaction(it.reference())]
 
 
-def _note_write(holder: Any, *_: object) -> None:
-    transactions = _watched.get()
-    if transactions is not None and (transaction := holder.get_transaction()) is not None:
-        transactions.add(transaction)
+def _has_transaction(holder: Any) -> bool:
+    return holder is not None and holder.get_transaction() is not None
 
 
-def _is_in_django_block() -> bool:
+def _is_in_block(holder: object) -> bool:
+    """Whether a `with` statement ends the transaction. The work can commit any other itself."""
+    return getattr(holder, "_trans_context_manager", None) is not None
+
+
+def _django_connections() -> list[Any]:
     if "django.db" not in sys.modules or not import_module("django.conf").settings.configured:
-        return False
-    used = import_module("django.db").connections.all(initialized_only=True)
-    return any(database.connection and not database.get_autocommit() for database in used)
+        return []
+    return list(import_module("django.db").connections.all(initialized_only=True))
 
 
-@functools.lru_cache(maxsize=1024)
-def _warn(operation: str) -> None:
-    log.warning(
-        "the work of %r has returned inside an open database transaction; a rollback would lose "
-        "its rows while retries get the stored result, so let the work commit its own "
-        "transaction, or use a journal's transaction step",
-        operation,
-    )
+def _is_in_transaction(database: Any) -> bool:
+    if not database.in_atomic_block:
+        return bool(database.connection and not database.autocommit)
+
+    # Django allows a durable block only in those of its `TestCase`. This one sends no statement.
+    atomic = import_module("django.db.transaction").atomic
+    try:
+        with atomic(database.alias, savepoint=False, durable=True):
+            return False
+    except RuntimeError:
+        return True

@@ -8,7 +8,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from concurrent.futures import Future
 from dataclasses import replace
-from functools import partial
 from typing import Any
 from urllib.parse import quote
 from uuid import UUID
@@ -25,10 +24,10 @@ from ._journal.core.slot import HEADER
 from ._journal.hosts.asgi import AsgiResponse, of_scope, strip_scope
 from ._journal.hosts.context import SLOT, RequestSlot, slot_of
 from ._journal.hosts.sqlalchemy_sessions import tracking
-from ._journal.legacy.position import is_first_in_asgi, objection
 from ._json import encode
 from ._protocol import BODY_MAX, Lease
 from ._recovery import log
+from ._shield import finish_first
 from .journal import AsyncJournal, Journal
 from .journal._api import declaration
 
@@ -74,8 +73,7 @@ class JournalMiddleware:
 
         if self._admission.applies_to(slot):
             path, root = of_scope(scope)
-            older = partial(objection, lambda: not outer and is_first_in_asgi(self, scope))
-            verdict = self._admission.admit(slot, scope["method"], path, root, older)
+            verdict = self._admission.admit(slot, scope["method"], path, root)
             if isinstance(verdict, Refusal):
                 page = _message(_to_bytes(verdict.headers), verdict.body)
                 return await _respond(send, page | {"status": verdict.status})
@@ -213,7 +211,7 @@ class IdempotencyMiddleware:
             outer.is_delegated = True
             if isinstance(claimed, Lease):
                 _set_journal(scope, slot_of(claimed.grant))
-                with as_current(claimed.grant):
+                with claim.enclosing(), as_current(claimed.grant):
                     execution = _Execution(claim, claimed, receive, send)
                     return await execution.run(self.app, scope, buffered)
         if claimed["state"] == "respond":
@@ -268,6 +266,7 @@ class _Execution:
     A timeout layer inside can cancel the sending of a response, and send its own instead. The first
     whole response is the outcome, so the next `send`, or the request's end, resumes its delivery.
     No other task may deliver it, because an outer layer's `send` may use the state of this one.
+    That `send` may also commit, so a cancellation waits for it.
     """
 
     def __init__(self, claim: Claim, lease: Lease, receive: Receive, send: Send) -> None:
@@ -340,29 +339,31 @@ class _Execution:
             self._report = submit(self._lease.report("/complete", outcome))
 
     async def _deliver(self) -> None:
-        """Send what is left of the response. A cancellation interrupts this, but not the report."""
+        """Send the response once it is decided. A cancellation does not interrupt the report."""
         async with self._delivering:
             if self._report and self._undelivered is None:
                 self._undelivered = deque(await self._decided_response(self._report))
 
             try:
-                while self._undelivered:
-                    await self._send_first(self._undelivered)
+                if self._undelivered:
+                    lease = self._lease.body["lease_ms"] / 1000
+                    await finish_first(self._send_all(self._undelivered), lease)
             finally:
                 self._delivered.set()
 
-    async def _send_first(self, messages: deque[Message]) -> None:
+    async def _send_all(self, messages: deque[Message]) -> None:
+        """An interrupted message may have been sent, so it gets no second try."""
         try:
-            await self._client_send(messages[0])
+            while messages:
+                await self._client_send(messages[0])
+                messages.popleft()
         except asyncio.CancelledError as error:
-            # An outer layer may have been committing, and no second try brings its rows back.
             if self._forwarding and "status" in messages[0]:
                 _log_late_failure(self._name, messages[0]["status"], error)
+            self._forwarding = False
             raise
-        except Exception:
+        finally:
             messages.clear()
-            raise
-        messages.popleft()
 
     async def _decided_response(self, report: Future[Any]) -> list[Message]:
         try:

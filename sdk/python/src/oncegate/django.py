@@ -14,7 +14,6 @@ from ._journal.hosts.asgi import of_scope, strip_scope
 from ._journal.hosts.context import ENVIRON_HEADER, SLOT, RequestSlot
 from ._journal.hosts.django_views import ViewStep, api_view_class
 from ._journal.hosts.wsgi import of_environ, strip_environ
-from ._journal.legacy.position import is_first_in_django, objection
 from .journal import Journal
 
 __all__ = ["JournalMiddleware", "journaled"]
@@ -34,8 +33,6 @@ class JournalMiddleware:
         self._response = import_module("django.http").HttpResponse
         settings = import_module("django.conf").settings
         self._admission = Admission(getattr(settings, "ONCEGATE_ROUTES", None))
-        is_first = partial(is_first_in_django, self, tuple(settings.MIDDLEWARE or ()))
-        self._older = partial(objection, is_first)
 
     def __call__(self, request: Any) -> Any:
         # The WSGI or ASGI middleware may be around Django.
@@ -63,7 +60,7 @@ class JournalMiddleware:
             return None
         scope = getattr(request, "scope", None)
         path, root = of_scope(scope) if scope else of_environ(request.META, "utf-8")
-        verdict = self._admission.admit(slot, request.method, path, root, self._older)
+        verdict = self._admission.admit(slot, request.method, path, root)
         if isinstance(verdict, Refusal):
             return verdict
         if verdict:

@@ -10,7 +10,6 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
-from . import _transactions
 from ._async_client import AsyncClient
 from ._client import Client
 from ._errors import JsonObject
@@ -22,7 +21,7 @@ __all__ = ["AsyncInMemoryClient", "InMemoryClient"]
 
 _KEY_MAX = 255
 _SNAPSHOT_MAX = 64 << 10
-_LEASE = {"lease_expires_in_ms": 86_400_000}
+_LEASE = {"lease_ms": 86_400_000, "lease_expires_in_ms": 86_400_000}
 
 
 class AsyncInMemoryClient(AsyncClient):
@@ -30,8 +29,9 @@ class AsyncInMemoryClient(AsyncClient):
 
     def __init__(self) -> None:
         self._transport = _Records()
-        self._protocol = Protocol(self._transport.send, timeout=30, request_timeout=4)
-        _transactions.listen()
+        self._protocol = Protocol(
+            self._transport.send, timeout=30, request_timeout=4, is_durable=False
+        )
 
 
 class InMemoryClient(Client):

@@ -4,7 +4,7 @@ import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from functools import cache, partial
+from functools import cache
 from http import HTTPStatus
 from typing import Any
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
@@ -15,7 +15,6 @@ from ._journal.core.slot import HEADER
 from ._journal.hosts.context import ENVIRON_HEADER, SLOT, RequestSlot
 from ._journal.hosts.sqlalchemy_sessions import tracking
 from ._journal.hosts.wsgi import WsgiResponse, of_environ, strip_environ
-from ._journal.legacy.position import is_first_in_wsgi, objection
 
 __all__ = ["JournalMiddleware"]
 
@@ -45,8 +44,7 @@ class JournalMiddleware:
 
         if self._admission.applies_to(slot):
             path, root = of_environ(environ)
-            older = partial(objection, lambda: not outer and is_first_in_wsgi(self, self.app))
-            verdict = self._admission.admit(slot, environ["REQUEST_METHOD"], path, root, older)
+            verdict = self._admission.admit(slot, environ["REQUEST_METHOD"], path, root)
             if isinstance(verdict, Refusal):
                 start_response(_status_line(verdict.status), verdict.headers)
                 return [verdict.body]

@@ -4,7 +4,6 @@ from .._journal.core.admin import Entry, Step
 from .._journal.core.errors import BlockedError, JournalError, SupersededError
 from .._journal.core.schema import schema
 from .._journal.hosts.adapter import Adapter
-from .._journal.legacy.paths import keep_released_paths
 from ._ambient import current_attempt
 from ._api import AsyncAttempt, AsyncJournal, Attempt, Journal
 
@@ -22,5 +21,3 @@ __all__ = [
     "current_attempt",
     "schema",
 ]
-
-keep_released_paths(__name__)

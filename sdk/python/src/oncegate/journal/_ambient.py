@@ -10,7 +10,6 @@ from .._journal.core.errors import JournalError
 from .._journal.core.pools import Pool
 from .._journal.core.step import Core
 from .._journal.hosts.libraries import HOST
-from .._journal.legacy.copies import ErrorCopier
 from .._serializer import Inferred
 from ._api import AsyncAttempt, Attempt
 
@@ -62,7 +61,7 @@ def _convert(
         return result
 
     pool = Pool(_no_database, inspect.isawaitable(result))
-    attempt = _attempt_of(Core(pool, None, 0, False, HOST, ErrorCopier))
+    attempt = _attempt_of(Core(pool, None, 0, False, HOST))
     options["serializer"] = options.get("serializer") or Inferred(work)
     return attempt.call(name, outcome, **options)
 

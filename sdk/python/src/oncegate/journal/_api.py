@@ -15,7 +15,6 @@ from .._journal.core.values import to_text
 from .._journal.hosts.context import slot_of
 from .._journal.hosts.libraries import HOST
 from .._journal.hosts.sources import connector
-from .._journal.legacy.copies import ErrorCopier
 from .._recovery import log
 from .._serializer import Serializer
 
@@ -28,8 +27,9 @@ class Attempt:
     A result is stored as JSON, and restored by `serializer` or to the work's return annotation.
 
     `final_on` has the exceptions that prove that a step had no effect: a class, a tuple of classes
-    or a predicate. Those and `FinalError` are recorded, every attempt raises a copy, and the
-    handler can catch it and go on. Any other exception ends the attempt even if it is caught.
+    or a predicate. Every attempt raises a `FinalError` in their place, whose `type` names the
+    class. The handler can catch a `FinalError` and go on. Any other exception ends the attempt even
+    if it is caught.
     """
 
     def __init__(self, core: Core) -> None:
@@ -175,9 +175,7 @@ class _Base:
 
     async def _begin(self, source: object) -> Core:
         slot = slot_of(source)
-        core = Core(
-            self._connect, slot.header, self._idle_timeout, self._has_details, HOST, ErrorCopier
-        )
+        core = Core(self._connect, slot.header, self._idle_timeout, self._has_details, HOST)
         slot.fill(core)
         slot.note_beginning()
         try:

@@ -1,6 +1,6 @@
 """Decides whether a wrapper serves a request, and whether it vouches for the journal."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from ..._recovery import log
@@ -10,13 +10,9 @@ from .slot import HEADER, Slot
 
 _EXPLANATIONS = {
     "route": 'journal = "required" needs this route in the routes of JournalMiddleware',
-    "position": "behind a gateway of 0.6.0, JournalMiddleware must be outermost",
     "header": "a path under /.oncegate needs the gateway's Idempotency-Journal header",
     "prefix": "a proxy has removed the /.oncegate prefix from a request with a required journal",
 }
-
-# Takes whether a request without `entry` is pinned, prefixed and listed. Returns why it is refused.
-Objection = Callable[[bool, bool, bool], str | None]
 
 
 class Refusal(NamedTuple):
@@ -34,9 +30,7 @@ class Admission:
         """Whether `admit` has anything to decide. An outer wrapper may have done so."""
         return not slot.is_required and bool(self._routes or slot.entry)
 
-    def admit(
-        self, slot: Slot, method: str, path: str, root: str, without_entry: Objection
-    ) -> bool | Refusal:
+    def admit(self, slot: Slot, method: str, path: str, root: str) -> bool | Refusal:
         """Return whether the request has the prefix, which the caller must then remove."""
         is_prefixed = has_prefix(path, root)
         if not (is_prefixed or slot.is_pinned):
@@ -44,11 +38,7 @@ class Admission:
         ordinary = without_prefix(path) if is_prefixed else path
         is_listed = bool(self._routes and self._routes.include(method, ordinary, root))
 
-        if slot.entry:
-            reason = self._objection(slot, is_prefixed, is_listed)
-        else:
-            reason = without_entry(slot.is_pinned, is_prefixed, is_listed)
-        if reason:
+        if reason := self._objection(slot, is_prefixed, is_listed):
             return self._refuse(reason)
 
         is_vouched_for = slot.entry == "always" or (slot.entry == "ordinary" and is_listed)
@@ -58,7 +48,7 @@ class Admission:
     def _objection(self, slot: Slot, is_prefixed: bool, is_listed: bool) -> str | None:
         needs_prefix = slot.entry in PREFIXED_ENTRIES
         if not is_prefixed:
-            is_stripped = needs_prefix and not slot.is_admitted_outside
+            is_stripped = (needs_prefix or not slot.entry) and not slot.is_admitted_outside
             return "prefix" if is_stripped and self._routes else None
         if not needs_prefix:
             return "header"
@@ -69,5 +59,4 @@ class Admission:
             self._logged.add(reason)
             log.error("refusing requests: %s", _EXPLANATIONS[reason])
         headers = [("content-type", "text/plain"), (HEADER, f'refused; reason="{reason}"')]
-        status = 500 if reason == "position" else 404
-        return Refusal(status, headers, _EXPLANATIONS[reason].encode())
+        return Refusal(404, headers, _EXPLANATIONS[reason].encode())

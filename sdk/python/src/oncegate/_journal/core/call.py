@@ -10,14 +10,15 @@ from functools import partial
 from typing import Any
 
 from ..._errors import is_nothing_sent
-from ..._failures import is_consumed
+from ..._failures import is_consumed, rebuild
 from ..._recovery import log
+from ..._results import flaw_of
 from ..._serializer import Inferred, Serializer
 from . import writes
 from .admin import Kind, Step
 from .connection import Connection, resolved
 from .errors import JournalError, MigrationError, UnrecordableError
-from .final import FinalOn, Rule, decode_bare, decode_explicit, encode_bare, encode_explicit
+from .final import FinalOn, Rule, encode_final
 from .header import provider_key
 from .host import Answer, Change
 from .nested import Enclosure
@@ -25,7 +26,7 @@ from .pools import Pool
 from .scope import Scope, warn
 from .store import Store
 from .temporary import is_temporary, require_definite
-from .values import from_text, restore, to_text
+from .values import from_text, restore, to_text, whole_parts
 from .verify import Interruption
 
 _KEY = re.compile("[ -~]{1,255}")
@@ -70,12 +71,10 @@ class Work:
         """The `parent` and `payload` of a call inside a transaction."""
         self.has_called = False
         self.left: list[Change] = []
-        """What a transaction left uncommitted in other sessions. Its result is then deferred."""
+        """What must follow a transaction's commit. Its result is then deferred."""
         self._pool, self._store, self._function = pool, store, function
         self._codec = options.serializer or Inferred(function)
         self._scope = scope
-        # The work's own final error, by its stored form. Another attempt may record one first.
-        self._revealed: dict[str, Exception | None] = {}
         self._host = scope.core.host
         self._is_required = bool(store and store.header.required)
         # The step may run in an `except` block, whose exception becomes the context of its own.
@@ -92,12 +91,7 @@ class Work:
         (codec.restore if isinstance(codec, Inferred) else codec.decode)(form)
 
     def decode_error(self, text: str) -> Exception:
-        error = self._revealed.get(text)
-        if error is None:
-            error = decode_explicit(text)
-        if error is None:
-            error = decode_bare(text, self.rule)
-        return self._scope.core.copier(self.rule).decode(text) if error is None else error
+        return rebuild(from_text(text, partial(restore, self._host)))
 
     async def run_new(self, store: Store) -> Step:
         try:
@@ -182,38 +176,28 @@ class Work:
             result = self._function(*arguments)
             if not self._pool.is_async and inspect.iscoroutine(result):
                 result.close()
-                raise TypeError("the step returned a coroutine; use AsyncJournal")
+                raise self._unrecordable(result, "result is a coroutine, so use AsyncJournal")
             return await resolved(result)
 
     def _encode(self, result: object) -> str:
         try:
-            return to_text(self._codec.encode(result), self._host)
+            encoded = self._codec.encode(result)
         except Exception as error:
-            problem = f"returned a {type(result).__name__} that has no JSON form"
-            remedy = "return the fields that you need, or pass a serializer"
-            raise UnrecordableError(f"{problem}; {remedy}", self.name) from error
+            flaw = f"the serializer raised {type(error).__name__}"
+            raise self._unrecordable(result, flaw) from error
+        try:
+            return to_text(encoded, self._host, is_result=True)
+        except Exception as error:
+            raise self._unrecordable(result, flaw_of(encoded, whole_parts(self._host))) from error
 
-    def _copy(self, error: Exception) -> str:
-        """Return the stored form of an error that is no plain `FinalError`."""
-        copier = self._scope.core.copier(self.rule)
-        text = copier.encode(error, self._is_required)
-        if not self._is_required:
-            self._revealed[text] = copier.reveal(error)
-
-        copy = copier.decode(text)
-        if not (flaw := copier.flaw(error, copy)):
-            return text
-        remedy = "raise oncegate.FinalError with the data that the handler needs"
-        mistake = f"raised a {type(error).__name__} that {flaw}; {remedy}"
-        warn("unfaithful-error", mistake)
-
-        # Every attempt would miss its `except`. An open step can still finish after a fix.
-        if self._is_required and not isinstance(copy, type(error)):
-            raise JournalError(f"step {self.name!r} {mistake}") from error
-        return text
+    def _unrecordable(self, result: object, flaw: str) -> UnrecordableError:
+        remedy = "return the fields that you need, or pass a serializer"
+        error = UnrecordableError(f"cannot be recorded, because {flaw}; {remedy}", self.name)
+        error.result = result
+        return error
 
     async def _fail(self, error: Exception, key: str | None) -> Step:
-        text = encode_explicit(error) or encode_bare(error, self.rule) or self._copy(error)
+        text = encode_final(error, self._host)
         if not self._store:
             return Step("failed", None, 0, key, text)
         try:

@@ -1,4 +1,4 @@
-"""Results that are recorded only when another session has committed their steps' changes.
+"""Results that are recorded only after their steps' commit hooks, or another session's commit.
 
 Until then, such a step has a row without a result, on which any later attempt blocks.
 """

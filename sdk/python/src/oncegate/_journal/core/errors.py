@@ -1,6 +1,6 @@
 """The reasons for which an attempt stops."""
 
-from ..._errors import OncegateError
+from ..._errors import OncegateError, SerializationError
 
 
 class JournalError(OncegateError):
@@ -22,7 +22,7 @@ class BlockedError(JournalError):
         """The step to resolve, or None if the attempt could not begin."""
 
 
-class UnrecordableError(BlockedError, TypeError, ValueError):
+class UnrecordableError(BlockedError, SerializationError):
     """A step's result has no stored form."""
 
     _reason = "unrecordable"

@@ -46,7 +46,7 @@ class Header:
     required: bool
     database: str
     entry: str | None
-    """How a request with a required journal may enter. Grants and 0.6.0 gateways may omit it."""
+    """How a request with a required journal may enter. A grant may omit it."""
     movable: bool
     continued: bool
     lost: bool

@@ -78,7 +78,7 @@ class Response(Protocol):
 
 
 class Change(Protocol):
-    """What a transaction step has written in another transaction of the application."""
+    """What a step does outside its transaction: a write in another one, or a commit hook."""
 
     @property
     def state(self) -> State: ...

@@ -7,7 +7,6 @@ from .call import Work
 from .connection import pause
 from .errors import BlockedError, MigrationError, SupersededError, blocked
 from .header import Decision, provider_key
-from .scope import REMEDY
 from .store import SUPERSEDED, Store
 from .values import entered_text
 
@@ -60,7 +59,7 @@ async def adopt(store: Store, work: Work, is_async: bool) -> Step:
 async def _repeat(store: Store, work: Work, step: Step) -> Step:
     name = work.name
     if step.kind == "transaction":
-        problem = f"may have lost its changes in another session; {REMEDY}"
+        problem = "has committed, but may have lost an on_commit hook or changes in another session"
         raise blocked("unrepeatable", problem, name)
     if not _has_key(work, step):
         raise blocked("unrepeatable", "may have taken effect, and cannot be repeated", name)

@@ -11,7 +11,6 @@ from .begin import begin
 from .call import Options, Work
 from .connection import pause
 from .errors import JournalError, blocked
-from .final import Copier, Rule
 from .finish import Progress
 from .header import NAME, Header
 from .host import Host
@@ -34,11 +33,9 @@ class Core(Progress):
         idle: float,
         has_details: bool,
         host: Host,
-        copier: Callable[[Rule], Copier],
     ) -> None:
         super().__init__(pool.is_async, header is not None, has_details)
         self.host = host
-        self.copier = copier
         self.is_ambient = False
         """Whether `current_attempt` has returned this attempt, perhaps to another request's job."""
         self._pool, self._text, self._idle = pool, header, idle
@@ -175,6 +172,7 @@ class Core(Progress):
         self._visited.update(self._nested.inside(work.name))
         if step.result and work.left:
             self.deferred.add(work.name, step.result, work.left)
+            await self.deferred.record(store)
         elif step.result and work.kind != "transaction":
             self._compensated.update(lost)
         store.interruption.reach("after", work.name)

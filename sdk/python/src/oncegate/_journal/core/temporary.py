@@ -17,7 +17,9 @@ _UNDECIDED = (
     _errors.IndeterminateError,
     _errors.LeaseLostError,
     _errors.NotRecordedError,
+    _errors.SerializationError,
     _errors.UnavailableError,
+    _errors.UncommittedError,
     OutcomeUnknownError,
     JournalError,
 )

@@ -134,7 +134,7 @@ class Transaction(Work):
 
     def _may_be_read(self, store: Store) -> bool:
         has_other_effects = self._scope.requests or self._scope.warnings & {AFTER_COMMIT, FOREIGN}
-        return self._counts_writes and not has_other_effects and _needs_proof(store)
+        return self._counts_writes and not (has_other_effects or self.left) and _needs_proof(store)
 
     async def _close(self, store: Store, on: Connection, text: str) -> None:
         """Record the result, and raise unless the transaction still has the step's row."""

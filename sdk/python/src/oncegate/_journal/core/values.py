@@ -9,6 +9,7 @@ from typing import Any
 
 from ..._errors import JsonObject
 from ..._json import encode, simplify
+from ..._results import unmasked
 from .host import Host
 
 _TAG = "$oncegate"
@@ -39,12 +40,12 @@ def restore(host: Host, tag: object, fields: JsonObject) -> object:
     return host.revive(tag, fields)
 
 
-def has_tags(text: str) -> bool:
-    """Whether a stored form may have a tag, or an escaped member that looks like one."""
-    return _TAG in text
+def whole_parts(host: Host) -> Callable[[object], object]:
+    """Converts each part of a result, and refuses one that JSON would mask."""
+    return lambda part: unmasked(host.flatten(part))
 
 
-def to_text(result: object, host: Host) -> str:
+def to_text(result: object, host: Host, is_result: bool = False) -> str:
     """The text is ASCII, so that it survives any connection's character set."""
 
     def escape(members: JsonObject) -> JsonObject:
@@ -53,7 +54,8 @@ def to_text(result: object, host: Host) -> str:
             for name, it in members.items()
         }
 
-    form = json.loads(encode(simplify(result, host.flatten)), object_hook=escape)
+    convert = whole_parts(host) if is_result else host.flatten
+    form = json.loads(encode(simplify(result, convert)), object_hook=escape)
     return json.dumps(form, separators=(",", ":"))
 
 

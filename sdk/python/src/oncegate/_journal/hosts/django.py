@@ -9,11 +9,10 @@ from typing import Any
 from ..core.connection import Connection
 from ..core.dialects import dialect_named
 from ..core.errors import JournalError
-from ..core.host import Change
+from ..core.host import Change, State
 from ..core.pools import Pool
-from ..core.scope import AFTER_COMMIT, warn
 from .dbapi import DbApi
-from .driver import HOOK_REMEDY, close, require_kind
+from .driver import close, require_kind
 from .writes import note_own_statement
 
 _IN_ATOMIC = (
@@ -32,6 +31,12 @@ def django_pool(database: Any, is_async: bool) -> Pool:
 def _announce(execute: Callable[..., object], text: object, *details: object) -> object:
     note_own_statement(text)
     return execute(text, *details)
+
+
+class _Hooks:
+    """Defers a step's result. Django runs the hooks as it commits, and raises if one fails."""
+
+    state: State = "committed"
 
 
 class Django(DbApi):
@@ -56,10 +61,11 @@ class Django(DbApi):
     @asynccontextmanager
     async def working(self, native: Any) -> AsyncIterator[list[Change]]:
         callbacks = len(native.run_on_commit)
+        left: list[Change] = []
         with native.execute_wrapper(_announce):
-            yield []
+            yield left
         if len(native.run_on_commit) > callbacks:
-            warn(AFTER_COMMIT, f"uses on_commit, which a crash would skip; {HOOK_REMEDY}")
+            left.append(_Hooks())
 
     async def flush(self, native: Any) -> None:
         native.validate_no_broken_transaction()

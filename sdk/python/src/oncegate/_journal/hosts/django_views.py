@@ -9,6 +9,7 @@ from importlib import import_module
 from typing import Any
 
 from ..._errors import FinalError, JsonObject
+from ..._failures import family
 from ..core.finish import effective_status, is_final
 from ..core.nested import Enclosure
 from ..core.scope import Scope, ambient
@@ -83,13 +84,18 @@ class ViewStep:
         if ENVIRON_HEADER not in request.META:
             return view(request, *args, **kwargs)
         response = None
+        refusal: Exception | None = None
 
         def work(_: object) -> JsonObject:
-            nonlocal response
+            nonlocal response, refusal
             enclosure = _current_enclosure()
             failures = _DatabaseFailures(enclosure)
             with self._db.connections[self._alias].execute_wrapper(failures):
-                response = _call(functools.partial(view, request, *args, **kwargs), request)
+                try:
+                    response = _call(functools.partial(view, request, *args, **kwargs), request)
+                except _client_errors() as error:
+                    refusal = error
+                    raise
             if not is_final(effective_status(response.status_code, response.items())):
                 raise _Unfinished(f"the view responded with {response.status_code}")
             stored = _store(response)
@@ -109,6 +115,8 @@ class ViewStep:
             return response
         except _Rejected as rejection:
             stored = rejection.data
+        except FinalError as final:
+            raise refusal or _client_error_for(final) from None
 
         # A resend does not run the view, so it must repeat the view's declaration.
         if stored.get("starts_over"):
@@ -200,6 +208,14 @@ def _client_errors() -> tuple[type[Exception], ...]:
     errors = import_module("django.core.exceptions")
     not_found = import_module("django.http").Http404
     return not_found, errors.PermissionDenied, errors.BadRequest, errors.SuspiciousOperation
+
+
+def _client_error_for(final: FinalError) -> Exception:
+    """A resend does not run the view, but must get the same status from Django."""
+    for base in _client_errors():
+        if any(kind.__name__ == final.type for kind in family([base])):
+            return base()
+    return final
 
 
 def _require_blocking(is_async: bool) -> None:

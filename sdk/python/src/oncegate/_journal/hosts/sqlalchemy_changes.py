@@ -14,7 +14,9 @@ _written: WeakKeyDictionary[Any, list["SessionChange"]] = WeakKeyDictionary()
 
 
 class SessionChange:
-    def __init__(self) -> None:
+    def __init__(self, holder: object) -> None:
+        self.holder = ref(holder)
+        """The session until the change is flushed, and then the connection."""
         self.outcome: State = "open"
         self.committing: ref[Any] | None = None
         self.later_savepoints = 0
@@ -28,13 +30,12 @@ class SessionChange:
 
 
 def in_session(session: Any, instance: object) -> SessionChange:
-    return _unflushed.setdefault(session, {}).setdefault(id(instance), (instance, SessionChange()))[
-        1
-    ]
+    changes = _unflushed.setdefault(session, {})
+    return changes.setdefault(id(instance), (instance, SessionChange(session)))[1]
 
 
-def on_connection(connection: Any, change: SessionChange | None = None) -> SessionChange:
-    change, is_autocommit = change or SessionChange(), connection.get_transaction() is None
+def commits_at_once(connection: Any) -> bool:
+    is_autocommit: bool = connection.get_transaction() is None
     if not hasattr(connection, "_is_autocommit_isolation"):
         part = "SQLAlchemy's Connection._is_autocommit_isolation"
         warn_of_change(part, "a write in another session is uncommitted until its commit")
@@ -44,7 +45,13 @@ def on_connection(connection: Any, change: SessionChange | None = None) -> Sessi
         # With SQLite, an event listener may have sent BEGIN despite the setting.
         if not getattr(connection.connection.driver_connection, "in_transaction", False):
             is_autocommit |= connection.dialect.detect_autocommit_setting(driver)
-    if is_autocommit:
+    return is_autocommit
+
+
+def on_connection(connection: Any, change: SessionChange | None = None) -> SessionChange:
+    change = change or SessionChange(connection)
+    change.holder = ref(connection)
+    if commits_at_once(connection):
         change.outcome = "committed"
     else:
         _written.setdefault(connection, []).append(change)
@@ -67,8 +74,8 @@ def listen(library: Any) -> None:
     for name, listener in {
         "commit": _note_commit,
         "commit_twophase": _note_commit,
-        "rollback": _note_rollback,
-        "rollback_twophase": _note_rollback,
+        "rollback": note_rollback,
+        "rollback_twophase": note_rollback,
         "savepoint": _note_savepoint,
         "release_savepoint": _note_release,
         "rollback_savepoint": _note_partial_rollback,
@@ -95,7 +102,7 @@ def _note_commit(connection: Any, *_: object) -> None:
         change.committing = ref(connection.get_transaction())
 
 
-def _note_rollback(connection: Any, *_: object) -> None:
+def note_rollback(connection: Any, *_: object) -> None:
     for change in _open(connection):
         change.outcome = "lost"
 

@@ -1,16 +1,17 @@
-"""Notices a transaction step that writes through a SQLAlchemy session other than its own."""
+"""Notices what a step or a worker's work writes through the application's SQLAlchemy sessions."""
 
 import functools
 import sys
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
 from importlib import import_module
 from typing import Any
 from weakref import WeakSet
 
+from ..core.errors import JournalError
 from ..core.host import Change
-from ..core.scope import FOREIGN, REMEDY, warn
+from ..core.scope import FOREIGN, REMEDY, Scope, running_step, warn
 from . import sqlalchemy_changes as _changes
 from .private import warn_of_change
 from .sqlalchemy_changes import SessionChange
@@ -24,10 +25,16 @@ _watch: ContextVar["_Watch | None"] = ContextVar("oncegate_watch", default=None)
 
 
 class _Watch:
-    """What a running step has changed outside the connection `own`."""
+    """What a running step or job has changed outside the connection `own`."""
 
     def __init__(self, own: object) -> None:
         self.own, self.changes = own, list[SessionChange]()
+        self.left: list[SessionChange] = []
+        """The changes that were uncommitted at the end."""
+        self.guarded: Scope | None = None
+        """The running step, if a resend would repeat what it commits elsewhere."""
+        self.refusal: JournalError | None = None
+        self._guarded_changes: list[SessionChange] = []
         self._before = {id(it): dict(vars(it)) for _, it in _pending()}
 
     def has_changed(self, instance: object) -> bool:
@@ -35,10 +42,38 @@ class _Watch:
         before = self._before.get(id(instance))
         return not before or any(before.get(k) is not v for k, v in vars(instance).items())
 
+    def note_write(self, connection: Any) -> None:
+        self.changes.append(change := _changes.on_connection(connection))
+        if self._is_guarding():
+            self._guarded_changes.append(change)
+
+    def check_write(self, connection: Any) -> None:
+        if self._is_guarding() and _changes.commits_at_once(connection):
+            self._refuse()
+
+    def check_commit(self, connection: Any) -> None:
+        held = [it for it in self._guarded_changes if it.holder() is connection]
+        if self.guarded and any(change.state == "open" for change in held):
+            # After a failed commit, SQLAlchemy would return the connection without a rollback.
+            connection.connection.rollback()
+            _changes.note_rollback(connection)
+            self._refuse()
+
+    def _is_guarding(self) -> bool:
+        """A call inside the step has a record of its own, so it may commit elsewhere."""
+        return self.guarded is not None and running_step() is self.guarded
+
+    def _refuse(self) -> None:
+        assert self.guarded
+        problem = "commits through another session, which a resend would repeat"
+        self.refusal = JournalError(f"step {self.guarded.name!r} {problem}; {REMEDY}")
+        raise self.refusal
+
 
 def listen() -> None:
     if "sqlalchemy" in sys.modules:
-        _listen()
+        with suppress(AttributeError, ImportError):  # Its import has not finished.
+            _listen()
 
 
 @functools.cache
@@ -52,16 +87,23 @@ def _listen() -> None:
     def note_flush(_: object, connection: Any, instance: object) -> None:
         _changes.note_flush(library.orm.object_session(instance), connection, instance)
         if (watch := _watch.get()) and connection is not watch.own and watch.has_changed(instance):
-            watch.changes.append(_changes.on_connection(connection))
+            watch.check_write(connection)
+            watch.note_write(connection)
+
+    def check_statement(connection: Any, cursor: object, text: str, *_: object) -> None:
+        if (watch := _watch.get()) and connection is not watch.own and _is_direct_write(text):
+            watch.check_write(connection)
+
+    def check_commit(connection: Any) -> None:
+        if watch := _watch.get():
+            watch.check_commit(connection)
 
     def note_statement(connection: Any, cursor: object, text: str, *_: object) -> None:
         watch = _watch.get()
         if watch and connection is watch.own:
             note_own_statement(text)
-        elif watch and is_write(text) and _STEPS_TABLE not in text:
-            is_flush = any(map(_is_flushing, _sessions.get() or ()))
-            if not is_flush:
-                watch.changes.append(_changes.on_connection(connection))
+        elif watch and _is_direct_write(text):
+            watch.note_write(connection)
 
     library = import_module("sqlalchemy")
     if not hasattr(library.engine.Connection, "get_transaction"):  # It is older than 1.4.
@@ -72,8 +114,16 @@ def _listen() -> None:
         library.event.listen(library.orm.Session, name, note_session)
     for name in ("before_insert", "before_update", "before_delete"):
         library.event.listen(library.orm.Mapper, name, note_flush)
+    library.event.listen(library.engine.Engine, "before_cursor_execute", check_statement)
+    library.event.listen(library.engine.Engine, "commit", check_commit)
     library.event.listen(library.engine.Engine, "after_cursor_execute", note_statement)
     _changes.listen(library)
+
+
+def _is_direct_write(text: str) -> bool:
+    """The writes of a flush are judged by their objects."""
+    is_flush = any(map(_is_flushing, _sessions.get() or ()))
+    return is_write(text) and _STEPS_TABLE not in text and not is_flush
 
 
 def _is_flushing(session: Any) -> bool:
@@ -83,32 +133,51 @@ def _is_flushing(session: Any) -> bool:
 
 
 @contextmanager
-def tracking(known: WeakSet[Any] | None = None) -> Iterator[None]:
+def tracking(known: Iterable[Any] = ()) -> Iterator[None]:
     """Changing a loaded object causes no event, so middleware collects the request's sessions."""
-    token = _sessions.set(WeakSet(known or ()))
+    token = _sessions.set(WeakSet(known))
     try:
         yield
     finally:
         _sessions.reset(token)
 
 
+@contextmanager
+def observing(own: object, sessions: Iterable[Any] = ()) -> Iterator[_Watch]:
+    """Watch the block's writes outside the connection `own`. It may also use these sessions."""
+    listen()
+    outer = _watch.get()
+    with tracking([*sessions, *(_sessions.get() or ())]):
+        token = _watch.set(watch := _Watch(own))
+        try:
+            yield watch
+        finally:
+            watch.guarded = None
+            _watch.reset(token)
+        pending = [(db, it) for db, it in _pending() if watch.has_changed(it)]
+    watch.left += [_changes.in_session(db, it) for db, it in pending]
+    watch.left += [it for it in watch.changes if it.state == "open"]
+    if outer:
+        outer.changes += watch.left
+
+
 @asynccontextmanager
 async def watching(own: object) -> AsyncIterator[list[Change]]:
-    """Afterwards, the list has what the block left uncommitted outside the connection `own`."""
-    listen()
+    """Surrounds a step's work. Afterwards, the list has what that left uncommitted elsewhere."""
+    step = running_step()
     left: list[Change] = []
-    with tracking(_sessions.get()):
-        token = _watch.set(watch := _Watch(own))
+    with observing(own) as watch:
+        watch.guarded = step if step and step.core.is_recorded else None
         try:
             yield left
         finally:
-            _watch.reset(token)
-        left += [_changes.in_session(db, it) for db, it in _pending() if watch.has_changed(it)]
-    left += [it for it in watch.changes if it.state == "open"]
+            if watch.refusal:  # The work may have caught it.
+                raise watch.refusal
+    left += watch.left
     if left:
         warn(FOREIGN, f"left changes in another session, so a crash would block it; {REMEDY}")
     elif watch.changes:
-        warn(FOREIGN, f"wrote in another transaction, which a crash would repeat; {REMEDY}")
+        warn(FOREIGN, f"wrote in another transaction, which no journal can record; {REMEDY}")
 
 
 def unflushed(session: Any) -> list[object]:

@@ -54,8 +54,6 @@ def revive(tag: object, fields: JsonObject) -> object:
             return home.convert_to_stripe_object(fields, stripe_account=account, **mode)
         case ["cursor"]:
             return SimpleNamespace(**fields)
-        case ["rest_framework"]:
-            return import_module("rest_framework.exceptions").ErrorDetail(**fields)
         case ["adyen"]:
             raw = json.dumps(fields["message"])
             return import_module("Adyen.client").AdyenResult(**fields, raw_response=raw)

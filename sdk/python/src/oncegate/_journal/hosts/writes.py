@@ -86,7 +86,8 @@ def note_own_statement(text: object) -> None:
 
 
 def is_write(text: str) -> bool:
-    return bool(_WRITE.match(_without_comments(text)))
+    code = _NOISE.sub(" ", text)
+    return bool(_WRITE.match(code) or _INNER_WRITE.search(code))
 
 
 def _note_write() -> None:

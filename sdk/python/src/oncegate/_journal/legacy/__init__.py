@@ -1,1 +1,0 @@
-"""What the library keeps for the set-ups of earlier releases."""
