@@ -3,9 +3,10 @@ package oncegate
 import (
 	"context"
 	"database/sql"
+	"reflect"
 
 	"oncegate/internal/core"
-	"oncegate/internal/legacy"
+	"oncegate/internal/hosts"
 )
 
 // Attempt is one execution of a request. Run its steps with [Call], [CallOnce] and [Transaction];
@@ -80,11 +81,13 @@ type ErrorRule struct{ core core.ErrorRule }
 // identifies it by its text.
 func ErrorIs(target error) ErrorRule { return ErrorRule{core.ErrorIs(target)} }
 
-// ErrorAs selects the errors of type E that isFinal accepts, or all of them if it is nil. In every
-// attempt, [errors.As] then finds a copy with the exported fields, apart from headers and requests.
-// Credentials are not stored for later attempts.
-// If E is an interface, it finds only a [FinalError].
-func ErrorAs[E error](isFinal func(E) bool) ErrorRule { return ErrorRule{legacy.ErrorAs(isFinal)} }
+// ErrorAs selects the errors of type E that isFinal accepts, or all of them if it is nil. Every
+// attempt then gets a [FinalError] whose Type names the error's type, and nothing else of it. To
+// keep a code or a message, use [ErrorPolicy].
+func ErrorAs[E error](isFinal func(E) bool) ErrorRule {
+	namesTimeout := func() bool { return hosts.IsTimeoutType(reflect.TypeFor[E]()) }
+	return ErrorRule{core.ErrorAs(isFinal, namesTimeout)}
+}
 
 // ErrorPolicy selects the errors that a policy for [WithErrorPolicy] turns into a [FinalError].
 func ErrorPolicy(policy func(error) error) ErrorRule { return ErrorRule{core.ErrorPolicy(policy)} }

@@ -31,13 +31,14 @@ type ItemResult[T any] struct {
 
 // RunBatch runs each item like [Execute], up to 256 concurrently, and merges their calls into
 // batch requests. It returns the results in order. A panic of the work is that item's [ErrWork].
-// If ctx ends, the items that have not started are released and fail with [ErrUnavailable].
+// If ctx ends or the client is closed, the items that have not started fail with [ErrUnavailable].
 func RunBatch[K Key, P, T any](
 	ctx context.Context, client *Client, operation string, items []Item[K, P],
 	work func(context.Context, *Grant, P) (T, error), options ...Option,
 ) []ItemResult[T] {
-	client.warnInTransaction(operation) // The items' goroutines cannot see it.
-	defer client.protocol.inFlight.beginBatch()()
+	// The items' goroutines cannot see what encloses this one.
+	misplaced := client.checkPlace(ctx, newJob(client.protocol, operation, options))
+	ctx = client.protocol.inFlight.inherit(ctx)
 
 	batching := *client
 	if client.http != nil {
@@ -45,6 +46,10 @@ func RunBatch[K Key, P, T any](
 	}
 	results := make([]ItemResult[T], len(items))
 	run := func(item Item[K, P], result *ItemResult[T]) {
+		if misplaced != nil {
+			result.Err = misplaced
+			return
+		}
 		defer func() {
 			if cause := recover(); cause != nil {
 				result.Err = errorf(ErrWork, "panic: %v\n%s", cause, debug.Stack())

@@ -59,14 +59,14 @@ func newProtocol(send sender, config Config) protocol {
 	}
 }
 
-// Close waits up to two request timeouts for the runs and protected requests that have begun, and
-// for unused claims to be released. It does not wait for the work of its own goroutine. Call it
-// before the process exits. An error, or a warning in the log, means that some keys may become
-// indeterminate.
+// Close makes new runs and requests fail with [ErrUnavailable], unless they have the context or the
+// goroutine of running work. It waits up to two request timeouts for the work of other goroutines,
+// and for unused claims to be released. Call it before the process exits. An error, or a warning in
+// the log, means that some keys may become indeterminate.
 func (c *Client) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*c.protocol.requestTimeout)
 	defer cancel()
-	hasEnded := c.protocol.inFlight.wait(ctx)
+	hasEnded := c.protocol.inFlight.close(ctx)
 	// Releases go on meanwhile, and the work that ends may leave more claims to release.
 	err := c.protocol.recovery.wait(ctx, allKeys)
 	if !hasEnded && err == nil {

@@ -16,19 +16,22 @@ type Kind = core.Kind
 const (
 	// ErrInProgress means that another worker holds the key. The [Error] says when to retry.
 	ErrInProgress Kind = core.ErrInProgress
-	// ErrUnavailable means that the key was not claimed in time. The work was not called.
+	// ErrUnavailable means that the key was not claimed in time, or that the client is closed.
+	// The work was not called.
 	ErrUnavailable Kind = core.ErrUnavailable
 	// ErrKeyReused means that the key was already used with another payload or operation.
 	ErrKeyReused Kind = core.ErrKeyReused
 	// ErrIndeterminate means that an earlier attempt may have run, so the key must be resolved.
 	ErrIndeterminate Kind = core.ErrIndeterminate
-	// ErrNotReplayable means that the work ran, but its result is too large or cannot be converted.
+	// ErrNotReplayable means that the work ran, but its result is too large or cannot be decoded.
 	ErrNotReplayable Kind = core.ErrNotReplayable
+	// ErrSerialization means that JSON cannot hold the work's result, so its outcome is unknown.
+	ErrSerialization Kind = core.ErrSerialization
 	// ErrLeaseLost means that the grant ended. Another attempt or an operator may have the key.
 	ErrLeaseLost Kind = core.ErrLeaseLost
 	// ErrNotRecorded means that the work ran, but the cluster did not confirm storing its result.
 	ErrNotRecorded Kind = core.ErrNotRecorded
-	// ErrRejected means that an argument or the API key is invalid.
+	// ErrRejected means that an argument, the API key or the place of the call is invalid.
 	ErrRejected Kind = core.ErrRejected
 	// ErrNothingSent means that the work failed with [NothingSent]. The key can run again.
 	ErrNothingSent Kind = core.ErrNothingSent

@@ -38,13 +38,10 @@ type execution struct {
 	hasFailed bool
 	// checksWrites is set if only a write can show a panic, because gin drops the later statuses.
 	checksWrites bool
-	// isInGinChain is set behind a generic adapter, whose handlers may not get this writer.
-	isInGinChain bool
 	// rest is set once the outcome is reported, and takes the remainder of the body.
 	rest io.Writer
 
 	handler core.HandlerState
-	suspension
 }
 
 func executionFrom(ctx context.Context) *execution {
@@ -55,33 +52,21 @@ func executionFrom(ctx context.Context) *execution {
 func (e *execution) Handler() *core.HandlerState { return &e.handler }
 func (e *execution) Lease() context.Context      { return e.lease.grant.Context() }
 
-// execute calls end once the outcome is reported, which a late response delays beyond its return.
-func execute(
-	c *Client, held *lease, end func(), w http.ResponseWriter, r *http.Request, next http.Handler,
-) {
+func execute(c *Client, held *lease, w http.ResponseWriter, r *http.Request, next http.Handler) {
 	e := &execution{client: c, lease: held, writer: w, header: w.Header().Clone()}
-	e.isInGinChain = hosts.HasGinChain(r)
 	held.granted.Headers.setOn(r.Header)
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(r.Context()))
 	e.outliveGrant = context.AfterFunc(held.grant.Context(), func() { cancel(ErrLeaseLost) })
-	stopTimer := func() {}
+	defer cancel(nil)
+	defer held.close()
 	if deadline, isSet := r.Context().Deadline(); isSet {
+		var stopTimer context.CancelFunc
 		ctx, stopTimer = context.WithDeadline(ctx, deadline)
-	}
-	release := func() {
-		defer end()
-		held.close()
-		cancel(nil)
-		stopTimer()
+		defer stopTimer()
 	}
 	e.interrupted = ctx.Done()
 	hasReturned := false
 	defer func() {
-		if hasReturned && e.status == 0 && e.late != nil {
-			e.late.Await(release)
-			return
-		}
-		defer release()
 		if cause := recover(); cause != nil && cause != http.ErrAbortHandler {
 			c.protocol.log.Error("oncegate: panic", "key", r.Header.Get("Idempotency-Key"),
 				"after_response", e.rest != nil, "cause", cause, "stack", string(debug.Stack()))
@@ -100,11 +85,6 @@ func execute(
 func (e *execution) Header() http.Header { return e.header }
 
 func (e *execution) WriteHeader(status int) {
-	e.begin(status)
-	e.finishIfLate()
-}
-
-func (e *execution) begin(status int) {
 	if status < http.StatusOK {
 		return
 	}
@@ -118,7 +98,7 @@ func (e *execution) begin(status int) {
 	e.status = status
 	e.written = e.header.Clone()
 	log := e.client.protocol.log
-	e.checksWrites = hosts.WatchGinStatuses(log, &e.handler, stack, e.begin)
+	e.checksWrites = hosts.WatchGinStatuses(log, &e.handler, stack, e.WriteHeader)
 	e.hasFailed = e.handler.HasFailed(log, status)
 
 	// The 503 of an inner TimeoutHandler would release the key while the handler still runs.
@@ -131,7 +111,7 @@ func (e *execution) begin(status int) {
 // beginByDefault begins the response if the handler has not called WriteHeader.
 func (e *execution) beginByDefault() {
 	if e.status == 0 {
-		e.begin(http.StatusOK)
+		e.WriteHeader(http.StatusOK)
 	}
 }
 
@@ -156,7 +136,6 @@ func (e *execution) Write(data []byte) (int, error) {
 	if e.body = append(e.body, data...); len(e.body) > bodyMax {
 		e.report(e.response())
 	}
-	e.finishIfLate()
 	return len(data), nil
 }
 
@@ -177,7 +156,7 @@ func (e *execution) Unwrap() http.ResponseWriter { return e.writer }
 func (e *execution) finish(hasReturned bool) {
 	hasReturned = hasReturned && !e.handler.HasPanicked.Load()
 	// A success that came through this writer counts even if an outer timeout layer has responded.
-	isOwnSuccess := e.status != 0 && e.status < http.StatusBadRequest && !e.isInGinChain
+	isOwnSuccess := e.status != 0 && e.status < http.StatusBadRequest
 	gaveUp := e.status == 0 && e.isInterrupted() || !isOwnSuccess && hosts.WasBypassed(e.writer)
 	e.beginByDefault()
 	if e.status < http.StatusBadRequest && e.handler.HasReturnedError() {
@@ -238,7 +217,7 @@ func (e *execution) report(own *response) {
 		e.outliveGrant() // The rest of a large body needs no grant.
 		e.rest, own.Headers = e.writer, decided.Headers
 		own.send(e.writer)
-	default:
+	case !hosts.WasBypassed(e.writer):
 		decided.Response.send(e.writer)
 	}
 }

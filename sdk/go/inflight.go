@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"oncegate/internal/core"
 	"oncegate/internal/hosts"
 )
 
@@ -13,53 +14,72 @@ import (
 type inFlight struct {
 	mu      sync.Mutex
 	flights map[*flight]bool
-	begun   uint64
+	// isClosed admits only the runs that are nested in a flight.
+	isClosed bool
 }
 
 type flight struct {
-	number    uint64
 	goroutine string
 	ended     chan struct{}
 	// mayAwaitWork is set if it may be waiting for other work, which must not wait for it in turn.
 	mayAwaitWork bool
 }
 
-// begin counts the work of this goroutine until end is called, which must happen once.
-func (f *inFlight) begin() (end func()) {
-	return f.add(&flight{goroutine: hosts.GoroutineName()})
-}
+// flightKey has the flight for which a context works. Each client has its own key.
+type flightKey struct{ owner *inFlight }
 
-// beginBatch is like begin, for a call that waits for its items on other goroutines.
-func (f *inFlight) beginBatch() (end func()) { return f.add(&flight{mayAwaitWork: true}) }
-
-func (f *inFlight) add(added *flight) (end func()) {
-	added.ended = make(chan struct{})
+// begin counts the work of this goroutine until end is called, and returns the context for it. If
+// the client is closed, it counts nothing and also returns an error.
+func (f *inFlight) begin(ctx context.Context) (_ context.Context, end func(), closed error) {
+	added := &flight{goroutine: hosts.GoroutineName(), ended: make(chan struct{})}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.isClosed && f.enclosing(ctx, added.goroutine) == nil {
+		return ctx, func() {}, errorf(ErrUnavailable, "the client is closed")
+	}
 	if f.flights == nil {
 		f.flights = map[*flight]bool{}
 	}
-	f.begun++
-	added.number = f.begun
 	f.flights[added] = true
 
-	return func() {
+	return context.WithValue(ctx, flightKey{f}, added), sync.OnceFunc(func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		delete(f.flights, added)
 		close(added.ended)
-	}
+	}), nil
 }
 
-// wait reports whether all that have begun by now end before ctx, apart from those that wait for
-// the caller.
-func (f *inFlight) wait(ctx context.Context) bool {
+// inherit returns a context with which other goroutines work for this one's flight, if it has any.
+func (f *inFlight) inherit(ctx context.Context) context.Context {
+	goroutine := hosts.GoroutineName()
 	f.mu.Lock()
-	last := f.begun
+	defer f.mu.Unlock()
+	return context.WithValue(ctx, flightKey{f}, f.enclosing(ctx, goroutine))
+}
+
+// enclosing returns the running flight of the context or of the goroutine, or nil.
+func (f *inFlight) enclosing(ctx context.Context, goroutine string) *flight {
+	if outer := core.ValueIn[*flight](ctx, flightKey{f}); f.flights[outer] {
+		return outer
+	}
+	for running := range f.flights {
+		if goroutine != "" && running.goroutine == goroutine {
+			return running
+		}
+	}
+	return nil
+}
+
+// close refuses new work. It reports whether all flights end before ctx, apart from those that wait
+// for the caller.
+func (f *inFlight) close(ctx context.Context) bool {
+	f.mu.Lock()
+	f.isClosed = true
 	f.mu.Unlock()
 
 	isInWork := f.markOwn()
-	for next := f.next(last, isInWork); next != nil; next = f.next(last, isInWork) {
+	for next := f.next(isInWork); next != nil; next = f.next(isInWork) {
 		select {
 		case <-next.ended:
 		case <-ctx.Done():
@@ -83,12 +103,12 @@ func (f *inFlight) markOwn() (hasAny bool) {
 	return hasAny
 }
 
-func (f *inFlight) next(last uint64, isInWork bool) *flight {
+func (f *inFlight) next(isInWork bool) *flight {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for running := range f.flights {
 		mayAwaitCaller := isInWork && running.mayAwaitWork
-		if running.number <= last && !mayAwaitCaller {
+		if !mayAwaitCaller {
 			return running
 		}
 	}

@@ -3,6 +3,8 @@ package oncegate
 import (
 	"context"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"testing"
@@ -29,7 +31,7 @@ func TestCloseWaitsForARunWithinItsLimit(t *testing.T) {
 
 	close(finish)
 	expect(t, client.Close(), nil)
-	outcome, _ := Execute(background, client, "jobs", "k", 1, returning(0, nil))
+	outcome, _ := Execute(background, reopened(client), "jobs", "k", 1, returning(0, nil))
 	expect(t, outcome, Outcome[int]{7, true})
 }
 
@@ -54,38 +56,60 @@ func TestCloseInsideWorkWaitsForNoneThatWaitsForIt(t *testing.T) {
 
 func TestWorkWaitsForTheWorkOfAnotherGoroutine(t *testing.T) {
 	var running inFlight
-	defer running.begin()()
+	begin := func() func() {
+		_, end, _ := running.begin(background)
+		return end
+	}
+	defer begin()()
 	other := make(chan func())
-	go func() { other <- running.begin() }()
+	go func() { other <- begin() }()
 	end := <-other
 
 	expired, cancel := context.WithCancel(background)
 	cancel()
-	expect(t, running.wait(expired), false)
+	expect(t, running.close(expired), false)
 	end()
-	expect(t, running.wait(expired), true)
+	expect(t, running.close(expired), true)
 }
 
-// watchedContext reports when somebody first waits for it.
-type watchedContext struct {
-	context.Context
-	onWait func()
+func TestClosedClientServesOnlyNestedRuns(t *testing.T) {
+	client := NewInMemory()
+	elsewhere := func(ctx context.Context, key string) Kind {
+		ended := make(chan error)
+		go func() {
+			_, err := Run(ctx, client, "jobs", key, 1, returning(0, nil))
+			ended <- err
+		}()
+		return details(<-ended).Kind
+	}
+	batch := func(key string) Kind {
+		pay := func(context.Context, *Grant, int) (int, error) { return 0, nil }
+		results := RunBatch(background, client, "jobs", []Item[string, int]{{key, 1}}, pay)
+		return details(results[0].Err).Kind
+	}
+
+	var kept context.Context
+	_, err := Run(background, client, "jobs", "outer", 1,
+		func(ctx context.Context, _ *Grant) (int, error) {
+			kept = ctx
+			expect(t, client.Close(), nil)
+			expect(t, elsewhere(background, "k"), ErrUnavailable)
+			expect(t, elsewhere(ctx, "by context"), Kind(""))
+			expect(t, batch("in a batch"), Kind(""))
+			return Run(background, client, "jobs", "by goroutine", 1, returning(0, nil))
+		})
+	expect(t, err, nil)
+	expect(t, elsewhere(kept, "k"), ErrUnavailable)
+	expect(t, batch("k"), ErrUnavailable)
+	expect(t, retry(reopened(client)), Kind(""))
 }
 
-func (c watchedContext) Done() <-chan struct{} {
-	c.onWait()
-	return c.Context.Done()
-}
-
-func TestWaitIgnoresLaterWork(t *testing.T) {
-	var running inFlight
-	endEarlier := running.beginBatch()
-	limit, cancel := context.WithTimeout(background, 10*time.Second)
-	defer cancel()
-
-	overlap := sync.OnceFunc(func() {
-		t.Cleanup(running.beginBatch())
-		endEarlier()
-	})
-	expect(t, running.wait(watchedContext{limit, overlap}), true)
+func TestClosedMiddlewareInvitesARetry(t *testing.T) {
+	client := NewInMemory()
+	expect(t, client.Close(), nil)
+	protect := Middleware{Client: client, Caller: func(*http.Request) string { return "alice" }}
+	recorded := httptest.NewRecorder()
+	request := httptest.NewRequest(http.MethodPost, "/orders", nil)
+	protect.Handler(http.NotFoundHandler()).ServeHTTP(recorded, request)
+	expect(t, recorded.Code, http.StatusServiceUnavailable)
 }

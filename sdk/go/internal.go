@@ -5,8 +5,8 @@ import (
 	"oncegate/internal/hosts"
 )
 
-// The journal has three floors, and imports point downwards: internal/legacy, internal/hosts and
-// internal/core. This package joins them, and shares the core's errors and JSON.
+// The journal has two floors, and imports point downwards, from internal/hosts to internal/core.
+// This package joins them, and shares the core's errors and JSON.
 
 func init() { core.Install(hosts.All{}) }
 

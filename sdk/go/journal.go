@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"oncegate/internal/core"
-	"oncegate/internal/legacy"
 )
 
 // JournalSchema creates the tables of a [Journal] in PostgreSQL. Add it to your migrations, or
@@ -79,13 +78,8 @@ func (j *Journal) Handler(next http.Handler) http.Handler {
 // List the routes whose handlers keep a journal, as the policy writes them. Routes panics if there
 // is none, or if one is invalid.
 func (j *Journal) Routes(next http.Handler, routes ...string) http.Handler {
-	wrapper := &core.Wrapper{
-		Journal:           j.core(),
-		Routes:            core.ParseRoutes(routes),
-		CheckOlderGateway: legacy.CheckPosition,
-	}
-	wrapper.Mounted = mount(j.core().Log(), wrapper.Serve, next)
-	return wrapper
+	wrapper := &core.Wrapper{Journal: j.core(), Routes: core.ParseRoutes(routes)}
+	return mount(j.core().Log(), wrapper.Serve, next)
 }
 
 // Begin begins the attempt of an HTTP request, given a context that derives from the request's.

@@ -1,7 +1,6 @@
 package oncegate
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -90,9 +89,8 @@ func newLease(ctx context.Context, c claim, granted decision) *lease {
 }
 
 func (l *lease) renew(ctx context.Context) {
-	// Older servers report only the remaining lease.
-	length := cmp.Or(l.granted.LeaseMs, max(l.granted.LeftMs, 2000))
-	request := l.claim.proof(l.granted).With(object{"lease": fmt.Sprintf("%dms", length)}).Encode()
+	length := fmt.Sprintf("%dms", l.granted.LeaseMs)
+	request := l.claim.proof(l.granted).With(object{"lease": length}).Encode()
 	for until := validUntil(l.granted); ; {
 		interval := max(time.Until(until)/3, 100*time.Millisecond)
 		if !sleep(ctx, interval) {

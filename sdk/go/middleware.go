@@ -13,7 +13,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"unicode/utf8"
 
 	"oncegate/internal/core"
@@ -125,18 +124,20 @@ func (m Middleware) protect(
 		// JSON would give different callers the same name.
 		err = errors.New("the caller's ID is not valid UTF-8")
 	}
+	ctx, end, closed := m.Client.protocol.inFlight.begin(r.Context())
+	defer end()
+	err = cmp.Or(err, closed)
 	var held *lease
-	end := sync.OnceFunc(m.Client.protocol.inFlight.begin())
-	defer func() {
-		if held == nil {
-			end()
-		}
-	}()
 	var decided decision
 	if err == nil {
 		c := m.claim(r, caller, body)
 		declared.declareIn(r.Context(), c)
-		held, decided, err = c.acquire(r.Context())
+		held, decided, err = c.acquire(ctx)
+	}
+	if held != nil && hosts.CurrentStack().IsInTransaction() {
+		// Only the claim shows whether the request is protected.
+		held.release()
+		err = errMiddlewareInTransaction
 	}
 	if r.Header.Del(core.JournalHeader); decided.Journal != "" {
 		r.Header.Set(core.JournalHeader, decided.Journal)
@@ -148,7 +149,8 @@ func (m Middleware) protect(
 		m.Client.protocol.log.Error("oncegate: a request cannot be protected", "error", err)
 		http.Error(w, "Internal Server Error", http.StatusInternalServerError)
 	case held != nil:
-		hosts.RunProtected(func() { execute(m.Client, held, end, w, r, next) })
+		running := r.WithContext(ctx)
+		hosts.RunProtected(func() { execute(m.Client, held, w, running, next) })
 	case decided.State == "pass":
 		end() // It has no outcome to report.
 		decided.Headers.setOn(w.Header())
@@ -157,6 +159,9 @@ func (m Middleware) protect(
 		decided.Response.send(w)
 	}
 }
+
+var errMiddlewareInTransaction = errors.New("the middleware runs inside a transaction, whose " +
+	"rollback would keep the stored response; begin the transaction inside the middleware")
 
 func (m Middleware) claim(r *http.Request, caller string, body []byte) claim {
 	target := r.RequestURI

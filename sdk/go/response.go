@@ -55,7 +55,7 @@ func (r *response) send(w http.ResponseWriter) {
 	w.Header()["Content-Type"] = nil // Keeps net/http from guessing one.
 	r.Headers.setOn(w.Header())
 	if _, isOfGin := w.(hosts.GinWriter); isOfGin && len(r.Body) <= bodyMax {
-		// The client must have the whole response even if inGinChain then aborts the connection.
+		// The client must have the whole response even if the connection is then aborted.
 		w.Header().Set("Content-Length", strconv.Itoa(len(r.Body)))
 	}
 	w.WriteHeader(r.Status)

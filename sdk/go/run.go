@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"oncegate/internal/core"
-	"oncegate/internal/hosts"
 )
 
 // An Option overrides one of the operation's settings, or sets the error policy.
@@ -48,6 +47,12 @@ func WithJournal(journal *Journal) Option {
 	return func(j *job) { j.journal = journal }
 }
 
+// WithOutsideTransaction lets a run begin inside a transaction. It declares that the work writes
+// nothing in that transaction, whose rollback would keep the stored result.
+func WithOutsideTransaction() Option {
+	return func(j *job) { j.isOutsideTransaction = true }
+}
+
 // Outcome is the result of a key.
 type Outcome[T any] struct {
 	Value T
@@ -62,8 +67,8 @@ type Outcome[T any] struct {
 // result, so it sees what a replay would. If the work succeeded but its result was not stored, Run
 // returns both the result and an error.
 //
-// A function, an iterator or a channel is no result, because its work may not have happened. Such a
-// type fails with [ErrRejected], and such a value in another type leaves the outcome unknown.
+// A result that JSON cannot hold leaves the outcome unknown, and is returned with
+// [ErrSerialization]. The type of a function, an iterator or a channel fails with [ErrRejected].
 //
 // An error or a panic of the work leaves the outcome unknown, unless the error is [NothingSent] or
 // a [FinalError]. If ctx ends before the work starts, the key is released. Once the work has
@@ -82,12 +87,19 @@ func Execute[K Key, T any](
 	work func(context.Context, *Grant) (T, error), options ...Option,
 ) (Outcome[T], error) {
 	if kind := reflect.TypeFor[T](); core.IsDeferredType(kind) {
-		return Outcome[T]{}, errorf(ErrRejected, "the result type %s is "+deferredAdvice, kind)
+		const advice = "work that may not have happened; finish it, and return its result"
+		return Outcome[T]{}, errorf(ErrRejected, "the result type %s is "+advice, kind)
 	}
-	client.warnInTransaction(operation)
-	defer client.protocol.inFlight.begin()()
-
 	j := newJob(client.protocol, operation, options)
+	if err := client.checkPlace(ctx, j); err != nil {
+		return Outcome[T]{}, err
+	}
+	ctx, end, err := client.protocol.inFlight.begin(ctx)
+	if err != nil {
+		return Outcome[T]{}, err
+	}
+	defer end()
+
 	ctx, slot := core.NewWorkerSlot(ctx, j.journal.core())
 	held, decided, err := j.begin(ctx, keyText(key), payload)
 	if err != nil {
@@ -107,35 +119,34 @@ func Execute[K Key, T any](
 	}()
 	value, err := work(ctx, held.grant)
 	if err != nil {
-		held.grant.slot.Blame(err)
 		err = core.Classify(err, j.policy)
+		held.grant.slot.Blame(err)
 		isClassified = true
 		return Outcome[T]{}, fail(held, err)
 	}
 	// Marshalers with pointer receivers need an addressable value.
-	encoded, invalid := core.Marshal(&value)
-	if invalid != nil {
-		if kind := core.DeferredIn(&value); kind != nil {
-			return Outcome[T]{}, errorf(ErrWork, "the result has a %s, "+deferredAdvice, kind)
-		}
+	encoded, err := core.Marshal("result", &value)
+	if err != nil {
+		held.grant.slot.Blame(err)
+		return Outcome[T]{Value: value}, errorf(ErrSerialization, "the outcome is unknown: %w", err)
 	}
 	if err := held.finishAttempt(http.StatusOK); err != nil {
 		return Outcome[T]{}, err
 	}
-	value, err = store(held, value, encoded, invalid)
+	value, err = store(held, value, encoded)
 	isClassified = true
 	return Outcome[T]{Value: value}, err
 }
 
-const deferredAdvice = "work that may not have happened; finish it, and return its result"
-
-// warnInTransaction does not refuse the run, which is correct if its work only calls a provider.
-func (c *Client) warnInTransaction(operation string) {
-	if hosts.CurrentStack().IsInTransaction() {
-		core.WarnOnce(c.protocol.log, fmt.Sprintf("the operation %q runs inside a transaction, "+
-			"whose rollback would undo the work's writes but keep its stored result; let the work "+
-			"commit its own transaction, or use a journal step", operation))
+// checkPlace refuses a run inside a transaction that its work cannot commit.
+func (c *Client) checkPlace(ctx context.Context, j *job) error {
+	if c.http == nil || j.isOutsideTransaction || !core.IsInTransaction(ctx) {
+		return nil
 	}
+	return errorf(ErrRejected, "the operation %q runs inside a transaction, whose rollback would "+
+		"undo the work's writes but keep its stored result; let the work commit its own "+
+		"transaction, or pass WithOutsideTransaction if it writes nothing in this one",
+		j.name["operation"])
 }
 
 // job is a claim for a function call.
@@ -143,6 +154,8 @@ type job struct {
 	claim
 	policy  func(error) error
 	journal *Journal
+
+	isOutsideTransaction bool
 }
 
 func newJob(p protocol, operation string, options []Option) *job {
@@ -154,10 +167,10 @@ func newJob(p protocol, operation string, options []Option) *job {
 }
 
 func (j *job) begin(ctx context.Context, key string, payload any) (*lease, decision, error) {
-	if _, err := core.Marshal(j.name); err != nil {
+	if _, err := core.Marshal("name", j.name); err != nil {
 		return nil, decision{}, errorf(ErrRejected, "invalid operation or sub-account: %w", err)
 	}
-	encoded, err := core.Marshal(payload)
+	encoded, err := core.Marshal("payload", payload)
 	if err != nil {
 		return nil, decision{}, errorf(ErrRejected, "invalid payload: %w", err)
 	}
@@ -190,21 +203,14 @@ func replay[T any](decided decision) (value T, err error) {
 	return decoded, nil
 }
 
-// store completes the key, without the result if that is invalid or cannot be stored.
-func store[T any](held *lease, value T, encoded json.RawMessage, invalid error) (T, error) {
-	var outcomes []object
-	var decoded T
-	if invalid == nil {
-		outcomes = []object{{"json": encoded}}
-	}
-	if err := complete(held, outcomes...); err != nil {
+// store completes the key, without the result if that is too large.
+func store[T any](held *lease, value T, encoded json.RawMessage) (T, error) {
+	if err := complete(held, object{"json": encoded}); err != nil {
 		return value, err
 	}
-	if invalid == nil {
-		invalid = core.Unmarshal(encoded, &decoded)
-	}
-	if invalid != nil {
-		return value, errorf(ErrNotReplayable, "the work's result is not JSON: %w", invalid)
+	var decoded T
+	if err := core.Unmarshal(encoded, &decoded); err != nil {
+		return value, errorf(ErrNotReplayable, "the work's result cannot be decoded: %w", err)
 	}
 	return decoded, nil
 }

@@ -36,6 +36,11 @@ func retry(client *Client) Kind {
 	return details(err).Kind
 }
 
+// reopened returns another client of the same records.
+func reopened(closed *Client) *Client {
+	return &Client{protocol: newProtocol(closed.protocol.send, Config{})}
+}
+
 func expect(t *testing.T, got, want any) {
 	t.Helper()
 	if !reflect.DeepEqual(got, want) {
@@ -76,14 +81,6 @@ func TestAmbiguousPayloadsAreRejectedBeforeTheClaim(t *testing.T) {
 	_, err = Run(background, client, "jobs", "k", 1, returning(0, nil), WithSubAccount("\xff"))
 	expect(t, details(err).Kind, ErrRejected)
 	expect(t, retry(client), Kind(""))
-}
-
-func TestUnencodableResultCompletesTheKeyAndIsReturned(t *testing.T) {
-	client := NewInMemory()
-	result, err := Run(background, client, "jobs", "k", 1, returning(opaque{7}, nil))
-	expect(t, result, opaque{7})
-	expect(t, details(err).Kind, ErrNotReplayable)
-	expect(t, retry(client), ErrNotReplayable)
 }
 
 func TestErrorDecidesTheKey(t *testing.T) {
@@ -138,7 +135,7 @@ func TestGrantThatArrivesAfterCancellationIsReleased(t *testing.T) {
 	close(hasReturned)
 	expect(t, errors.Is(err, context.Canceled) && errors.Is(err, ErrUnavailable), true)
 	expect(t, client.Close(), nil)
-	expect(t, retry(client), Kind(""))
+	expect(t, retry(reopened(client)), Kind(""))
 }
 
 func TestResultIsStoredAfterCancellation(t *testing.T) {

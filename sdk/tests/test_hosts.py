@@ -22,7 +22,6 @@ from test_python_checkout import shop  # noqa: F401 (the probe for Django uses t
 
 # A library whose private part has "changed" runs with that part removed.
 # urllib3 derives the error for a refused connection from a timeout, so requests cannot tell.
-# echo.WrapMiddleware hides an error from the host, so only its status keeps the journal open.
 TABLE = """
 python      owns       flask            handler          yes
 python      owns       flask            shared-thread    unknown
@@ -169,8 +168,6 @@ OUTCOMES = {
 OWN_OUTCOMES = {
     # Go says no only inside a step, whose work has dropped its context.
     ("go", "owns", "no"): "refused",
-    # This doubt is a failure only in a required journal.
-    ("go", "failed", "unknown"): "complete",
     # Java asks whether the thread's session is free, which plain JDBC cannot tell.
     ("java", "owns", "no"): "refused",
     ("java", "owns", "unknown"): "recorded",

@@ -83,9 +83,6 @@ func Protect(middleware Middleware) echo.MiddlewareFunc {
 // restOfChain is the protected handler, which runs echo's remaining ones.
 type restOfChain struct{}
 
-// ObservesEchoChain tells oncegate that this handler reports their errors itself.
-func (restOfChain) ObservesEchoChain() {}
-
 func (restOfChain) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	current := r.Context().Value(exchangeKey{}).(*exchange)
 	c := current.c

@@ -116,10 +116,10 @@ func TestStripesResponsesAndDeclinesReplay(t *testing.T) {
 		}
 		expect(t, must(pay("good")).ID, "pi_1")
 
-		var decline *stripe.Error
+		var decline *oncegate.FinalError
 		_, err := pay("secure")
-		expect(t, errors.Is(err, oncegate.ErrFinal) && errors.As(err, &decline), true)
-		expect(t, decline.PaymentIntent.ClientSecret, "pi_1_secret")
+		expect(t, errors.As(err, &decline), true)
+		expect(t, fmt.Sprint(decline.Type, decline.Data), "stripe.Error<nil>")
 
 		_, err = pay("busy")
 		expect(t, errors.Is(err, oncegate.ErrFinal), false)

@@ -54,9 +54,10 @@ func number(db *sql.DB, query string) (value int) {
 	return *must(&value, db.QueryRow(query).Scan(&value))
 }
 
-func TestConstraintIsTheDriversErrorInEveryAttempt(t *testing.T) {
+func TestConstraintIsFinalInEveryAttempt(t *testing.T) {
 	j, runs := newJournal(t, 1), 0
 	timing := map[string]string{"postgres": "DEFERRABLE INITIALLY DEFERRED"}[dialect]
+	types := map[string]string{"postgres": "pq.Error", "mysql": "mysql.MySQLError"}
 	must(j.DB.Exec("CREATE TABLE seats (seat int UNIQUE " + timing + ")"))
 	for range 2 {
 		attempt := must(begin(t, j)).FinalOn(
@@ -68,13 +69,14 @@ func TestConstraintIsTheDriversErrorInEveryAttempt(t *testing.T) {
 				_, err := tx.ExecContext(ctx, "INSERT INTO seats VALUES (1), (1)")
 				return 1, err
 			})
-		ofPostgres, ofMySQL := &pq.Error{}, &mysql.MySQLError{}
-		expect(t, errors.As(err, &ofPostgres) || errors.As(err, &ofMySQL), true)
-		expect(t, ofPostgres.Constraint == "seats_seat_key" || ofMySQL.Number == 1062, true)
+		final := &oncegate.FinalError{}
+		expect(t, errors.As(err, &final), true)
+		expect(t, final.Type, types[dialect])
 		expect(t, attempt.Finish(409), "complete")
 	}
 	expect(t, runs, 1)
-	expect(t, len(must(j.Inspect(background, t.Name())).Errors), 1)
+	stored := string(must(j.Inspect(background, t.Name())).Errors["save"])
+	expect(t, stored != "" && !strings.Contains(stored, "seat"), true)
 	expect(t, number(j.DB, "SELECT count(*) FROM seats"), 0)
 	if dialect == "mysql" {
 		expect(t, number(j.DB, "SELECT @@session.wait_timeout = @@global.wait_timeout"), 1)

@@ -27,6 +27,7 @@ type command struct {
 	Key, Payload any
 	Items        [][2]any
 	Detailed     bool
+	Closed       bool
 	RootPath     string `json:"root_path"`
 }
 
@@ -71,6 +72,8 @@ func act(ctx context.Context, action any) (any, error) {
 		return nil, errors.New("failed")
 	case action == "nothing sent":
 		return nil, oncegate.NothingSent(errors.New("refused"))
+	case action == "unrecordable":
+		return object{"id": 1, "items": []object{{"charge": func() {}}}}, nil
 	case members["final"] != nil:
 		return nil, convert[*oncegate.FinalError](members["final"])
 	case members["nested"] != nil:
@@ -144,6 +147,7 @@ var kinds = map[oncegate.Kind]string{
 	oncegate.ErrKeyReused:     "KeyReused",
 	oncegate.ErrIndeterminate: "Indeterminate",
 	oncegate.ErrNotReplayable: "NotReplayable",
+	oncegate.ErrSerialization: "Serialization",
 	oncegate.ErrLeaseLost:     "LeaseLost",
 	oncegate.ErrNotRecorded:   "NotRecorded",
 	oncegate.ErrRejected:      "Rejected",
@@ -245,9 +249,16 @@ func main() {
 		serveJournal()
 	}
 	input.UseNumber()
-	client = connect(read[[]any]())
+	settings := read[[]any]()
+	open := connect(settings)
 	for {
-		switch c := read[command](); {
+		c := read[command]()
+		client = open
+		if c.Closed {
+			client = connect(settings)
+			must(0, client.Close())
+		}
+		switch {
 		case c.Operation == "":
 			serve(c.RootPath)
 		case c.Items != nil:

@@ -66,9 +66,9 @@ func TestFrameworksServeAlwaysAtAnyPosition(t *testing.T) {
 		"nested": func(pay http.Handler) http.Handler {
 			return j.Handler(traced(authenticated(routes(j.Handler(pay)))))
 		},
-		"gin-chain": func(pay http.Handler) http.Handler {
-			router := newGin(usualGinAdapter(routes))
-			router.POST("/payments", func(c *gin.Context) { pay.ServeHTTP(c.Writer, c.Request) })
+		"gin-route": func(pay http.Handler) http.Handler {
+			router := newGin()
+			router.POST("/payments", gin.WrapH(routes(pay)))
 			return authenticated(router)
 		},
 		"echo-chain": func(pay http.Handler) http.Handler {

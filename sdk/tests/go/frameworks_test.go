@@ -129,7 +129,8 @@ var routers = map[string]func(pay http.HandlerFunc) http.Handler{
 func TestFrameworksAuthenticateAPrefixedRequest(t *testing.T) {
 	needsCluster(t)
 	j := newJournal(t, 1)
-	header := headerFor(t.Name()) + pinTo(t, j)
+	withoutEntry := headerFor(t.Name()) + pinTo(t, j)
+	header := withoutEntry + "; entry=known"
 	for _, build := range routers {
 		routed := j.Routes(build(func(w http.ResponseWriter, r *http.Request) {
 			must(j.Begin(r.Context()))
@@ -142,9 +143,8 @@ func TestFrameworksAuthenticateAPrefixedRequest(t *testing.T) {
 		allowed := post(prefix+"/payments?a", "Idempotency-Journal", header, "Authorization", "x")
 		expect(t, allowed, reply{200, "complete", "/payments?a /payments?a"})
 
-		post = serveTest(t, http.MaxBytesHandler(routed, 1))
-		inside := post(prefix+"/payments", "Idempotency-Journal", header, "Authorization", "x")
-		expect(t, inside.marker, `refused; reason="position"`)
+		older := post(prefix+"/payments", "Idempotency-Journal", withoutEntry, "Authorization", "x")
+		expect(t, older.marker, `refused; reason="header"`)
 	}
 }
 
@@ -224,30 +224,6 @@ func echoApplication(middleware ...echo.MiddlewareFunc) application {
 	}
 }
 
-// usualGinAdapter neither passes the writer on nor aborts the chain.
-func usualGinAdapter(wrap func(http.Handler) http.Handler) gin.HandlerFunc {
-	return func(c *gin.Context) {
-		wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-			c.Request = r
-			c.Next()
-		})).ServeHTTP(c.Writer, c.Request)
-	}
-}
-
-// prebuiltGinAdapter is like usualGinAdapter, but builds its handler before any request.
-func prebuiltGinAdapter(wrap func(http.Handler) http.Handler) gin.HandlerFunc {
-	type contextKey struct{}
-	handler := wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		c := r.Context().Value(contextKey{}).(*gin.Context)
-		c.Request = r
-		c.Next()
-	}))
-	return func(c *gin.Context) {
-		ctx := context.WithValue(c.Request.Context(), contextKey{}, c)
-		handler.ServeHTTP(c.Writer, c.Request.WithContext(ctx))
-	}
-}
-
 func newMiddleware(t *testing.T) oncegate.Middleware {
 	needsCluster(t)
 	config := oncegate.Config{Endpoints: []string{os.Getenv("ONCEGATE_URL")}, APIKey: "dev"}
@@ -260,21 +236,12 @@ func newMiddleware(t *testing.T) oncegate.Middleware {
 func TestFrameworksRunAKeyOnceAndStoreOnlyKnownOutcomes(t *testing.T) {
 	protect := newMiddleware(t)
 	recovery := gin.RecoveryWithWriter(nil)
-	both := func(next http.Handler) http.Handler {
-		return protect.Handler(new(oncegate.Journal).Handler(next))
-	}
 	mountings := map[string]application{
 		"gin":           ginApplication(oncegin.Protect(protect), mapErrors),
 		"gin-recovery":  ginApplication(oncegin.Protect(protect), mapErrors, recovery),
-		"gin-usual":     ginApplication(usualGinAdapter(protect.Handler), mapErrors, recovery),
-		"gin-late":      ginApplication(mapErrors, usualGinAdapter(protect.Handler)),
-		"gin-prebuilt":  ginApplication(mapErrors, prebuiltGinAdapter(protect.Handler), recovery),
-		"gin-both":      ginApplication(mapErrors, usualGinAdapter(both)),
 		"gin-engine":    ginApplication(mapErrors).inside(protect.Handler),
 		"echo":          echoApplication(onceecho.Protect(protect)),
 		"echo-recovery": echoApplication(onceecho.Protect(protect), echomiddleware.Recover()),
-		"echo-wrapped":  echoApplication(echo.WrapMiddleware(protect.Handler)),
-		"echo-own":      echoApplication(renamedEchoAdapter(protect.Handler)),
 	}
 	statuses := map[string][2]int{
 		"created": {201, 201}, "empty": {204, 204}, "declined": {402, 402},
@@ -320,7 +287,6 @@ func TestFrameworksStoreNoSuccessOfAGinHandlerThatThenFails(t *testing.T) {
 	}
 	for name, handler := range map[string]http.Handler{
 		"oncegin":        build(oncegin.Protect(protect)),
-		"usual":          build(usualGinAdapter(protect.Handler)),
 		"engine":         protect.Handler(build()),
 		"engine-logging": protect.Handler(build(logBody)),
 	} {
@@ -356,8 +322,8 @@ func TestFrameworksStoreNoSuccessOfAnEchoHandlerThatThenFails(t *testing.T) {
 func TestFrameworksReplayANetHTTPHandlerInsideGin(t *testing.T) {
 	protect := newMiddleware(t)
 	for _, body := range []string{"", "paid"} {
-		handler := protect.Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			if body != "" {
+		handler := protect.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if body != "" || r.URL.Path == "/called" {
 				fmt.Fprint(w, body)
 			}
 		}))
@@ -374,7 +340,7 @@ func TestFrameworksReplayANetHTTPHandlerInsideGin(t *testing.T) {
 func TestFrameworksFinishAJournalOnlyWithAKnownOutcome(t *testing.T) {
 	needsCluster(t)
 	j := newJournal(t, 1)
-	pin := pinTo(t, j)
+	pin := pinTo(t, j) + "; entry=known"
 	mountings := map[string]application{
 		"gin":           ginApplication(mapErrors, oncegin.Begin(j)),
 		"gin-recovery":  ginApplication(oncegin.Begin(j), mapErrors, gin.RecoveryWithWriter(nil)),
@@ -411,6 +377,7 @@ func TestFrameworksCannotHideAPanicFromARequiredJournal(t *testing.T) {
 		must(j.Begin(c.(*gin.Context).Request.Context()))
 	})
 	post := serveTest(t, j.Routes(unadapted, "POST /panicked"))
-	got := post(prefix+"/panicked", "Idempotency-Journal", headerFor(t.Name())+pinTo(t, j))
+	header := headerFor(t.Name()) + pinTo(t, j) + "; entry=ordinary"
+	got := post("/panicked", "Idempotency-Journal", header)
 	expect(t, got.marker, "incomplete")
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net/http"
 	"strings"
 	"sync"
 	"testing"
@@ -79,33 +80,6 @@ func TestGORMModelIsRefusedBeforeTheWork(t *testing.T) {
 		expect(t, strings.Contains(err.Error(), "main.booking"), true)
 		expect(t, attempt.Finish(409), marker)
 	}
-}
-
-func TestGORMTransactionAroundRunIsWarnedOfOnceForEachOperation(t *testing.T) {
-	_, db := newBookings(t, "outer_bookings")
-	var log strings.Builder
-	// The warning precedes the claim, so this client needs no cluster.
-	client := must(oncegate.New(oncegate.Config{
-		Endpoints: []string{"http://127.0.0.1:1"},
-		APIKey:    "dev",
-		Logger:    slog.New(slog.NewTextHandler(&log, nil)),
-	}))
-	ended, cancel := context.WithCancel(background)
-	cancel()
-	pay := func(context.Context, *oncegate.Grant) (int, error) { return 7, nil }
-	payItem := func(context.Context, *oncegate.Grant, int) (int, error) { return 7, nil }
-
-	_, _ = oncegate.Run(ended, client, "outside", 1, 1, pay)
-	expect(t, log.String(), "")
-	for range 2 {
-		_ = db.Transaction(func(*gorm.DB) error {
-			items := []oncegate.Item[int, int]{{Key: 1}}
-			oncegate.RunBatch(ended, client, "refunds", items, payItem)
-			_, err := oncegate.Run(ended, client, "payouts", 1, 1, pay)
-			return err
-		})
-	}
-	expect(t, strings.Count(log.String(), "runs inside a transaction"), 2)
 }
 
 func TestGORMRefusalIsLoggedButARejectionIsARollback(t *testing.T) {
@@ -228,7 +202,7 @@ func TestGORMCallMayWriteByItselfButNotRunInAForeignTransaction(t *testing.T) {
 			func(context.Context) (bool, error) { return true, db.Create(&booking{Seat: 1}).Error })
 		return err
 	}
-	attempt := must(begin(t, j, pinTo(t, j)))
+	attempt := must(begin(t, j))
 	err := db.Transaction(func(*gorm.DB) error {
 		_, err := oncegate.Call(background, attempt, "charge", echoKey)
 		return err
@@ -284,4 +258,39 @@ func TestGORMCallThatWritesBlocksOnlyAfterARollback(t *testing.T) {
 			expect(t, seatsIn(db), test.seats)
 		})
 	}
+}
+
+func TestFrameworksRefuseARunInsideATransaction(t *testing.T) {
+	protect := newMiddleware(t)
+	j, db := newBookings(t, "enclosed")
+	runs := 0
+	run := func(ctx context.Context, client *oncegate.Client, options ...oncegate.Option) error {
+		pay := func(context.Context, *oncegate.Grant, int) (int, error) {
+			runs++
+			return 0, nil
+		}
+		items := []oncegate.Item[string, int]{{Key: fmt.Sprint(t.Name(), since, runs)}}
+		return oncegate.RunBatch(ctx, client, "payouts", items, pay, options...)[0].Err
+	}
+	inTransaction := func(client *oncegate.Client, options ...oncegate.Option) error {
+		return db.Transaction(func(*gorm.DB) error { return run(background, client, options...) })
+	}
+	expect(t, errors.Is(inTransaction(protect.Client), oncegate.ErrRejected), true)
+	_, err := oncegate.Transaction(background, must(begin(t, j)), "save",
+		func(ctx context.Context, _ *sql.Tx) (int, error) { return 0, run(ctx, protect.Client) })
+	expect(t, errors.Is(err, oncegate.ErrRejected), true)
+	expect(t, runs, 0)
+	expect(t, inTransaction(protect.Client, oncegate.WithOutsideTransaction()), nil)
+	expect(t, inTransaction(oncegate.NewInMemory()), nil)
+	expect(t, runs, 2)
+
+	protected := protect.Handler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	post := serveTest(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_ = db.Transaction(func(*gorm.DB) error {
+			protected.ServeHTTP(w, r)
+			return nil
+		})
+	}))
+	expect(t, post("/pay", "Idempotency-Key", t.Name()).status, 500)
+	expect(t, serveTest(t, protected)("/pay", "Idempotency-Key", t.Name()).status, 200)
 }

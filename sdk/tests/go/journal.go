@@ -148,8 +148,9 @@ func (p plan) inOrder(
 			return err
 		}
 		result, err := p.step(ctx, attempt, next, results)
-		if refusal := new(declined); next.Undo != nil && errors.As(err, &refusal) {
-			results.Store(next.Name, object{"declined": refusal.Code})
+		isDeclined := errors.As(err, new(*declined)) || errors.Is(err, oncegate.ErrFinal)
+		if next.Undo != nil && isDeclined {
+			results.Store(next.Name, object{"declined": true})
 			return p.inOrder(ctx, attempt, next.Undo, results)
 		}
 		if results.Store(next.Name, result); err != nil && !p.Catch && !next.Catch {

@@ -1,15 +1,13 @@
 package main
 
-// Handlers that write nothing, in programs that use neither oncegin nor onceecho.
+// Programs that use neither oncegin nor onceecho.
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/gin-gonic/gin"
 	"github.com/labstack/echo/v5"
@@ -25,40 +23,121 @@ func chargeIn(j *oncegate.Journal) func(context.Context) {
 	}
 }
 
-func TestFrameworksGenericAdaptersMarkOnlyKnownOutcomes(t *testing.T) {
+// usualGinAdapter neither passes the writer on nor aborts the chain.
+func usualGinAdapter(wrap func(http.Handler) http.Handler) gin.HandlerFunc {
+	return func(c *gin.Context) {
+		wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			c.Request = r
+			c.Next()
+		})).ServeHTTP(c.Writer, c.Request)
+	}
+}
+
+type ginContextKey struct{}
+
+// prebuiltGinAdapter is like usualGinAdapter, but builds its handler before any request.
+func prebuiltGinAdapter(wrap func(http.Handler) http.Handler) gin.HandlerFunc {
+	handler := wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		c := r.Context().Value(ginContextKey{}).(*gin.Context)
+		c.Request = r
+		c.Next()
+	}))
+	return func(c *gin.Context) {
+		ctx := context.WithValue(c.Request.Context(), ginContextKey{}, c)
+		handler.ServeHTTP(c.Writer, c.Request.WithContext(ctx))
+	}
+}
+
+// bodyWriter passes on only the body, as some published adapters for gin do.
+type bodyWriter struct {
+	gin.ResponseWriter
+	target http.ResponseWriter
+}
+
+func (w bodyWriter) Write(data []byte) (int, error) { return w.target.Write(data) }
+
+func passingOnlyBodies(wrap func(http.Handler) http.Handler) gin.HandlerFunc {
+	return prebuiltGinAdapter(func(next http.Handler) http.Handler {
+		return wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			c := r.Context().Value(ginContextKey{}).(*gin.Context)
+			c.Writer = bodyWriter{c.Writer, w}
+			next.ServeHTTP(w, r)
+		}))
+	})
+}
+
+// cors hides the handler's type, like any middleware of net/http.
+func cors(next http.Handler) http.Handler { return http.HandlerFunc(next.ServeHTTP) }
+
+func TestFrameworksWithoutAnAdapterStoreNoUnprovenSuccess(t *testing.T) {
+	protect := newMiddleware(t).Handler
+	unknown := [2]int{502, 409}
+	inEcho := map[string][2]int{
+		"created": {201, 201}, "empty": {204, 204},
+		"silent": unknown, "declined": unknown, "failed": unknown, "panicked": unknown,
+	}
+	for name, test := range map[string]struct {
+		build    application
+		statuses map[string][2]int
+	}{
+		"hidden": {ginApplication(mapErrors).inside(cors).inside(protect), map[string][2]int{
+			"created": {201, 201}, "empty": {204, 204}, "declined": {402, 402},
+			"silent": unknown, "failed": unknown, "panicked": unknown,
+		}},
+		"prebuilt": {ginApplication(mapErrors, prebuiltGinAdapter(protect)), map[string][2]int{
+			"created": {201, 409}, "empty": unknown, "declined": unknown, "panicked": unknown,
+		}},
+		"bodies": {ginApplication(passingOnlyBodies(protect), mapErrors), map[string][2]int{
+			"declined": unknown,
+		}},
+		"echo":     {echoApplication(echo.WrapMiddleware(protect)), inEcho},
+		"echo-own": {echoApplication(renamedEchoAdapter(protect)), inEcho},
+	} {
+		for end, want := range test.statuses {
+			t.Run(name+"-"+end, func(t *testing.T) {
+				var effects atomic.Int64
+				post := serveTest(t, test.build(func(context.Context) { effects.Add(1) }))
+				first := post("/"+end, "Idempotency-Key", t.Name())
+				retry := post("/"+end, "Idempotency-Key", t.Name())
+				expect(t, [2]int{first.status, retry.status}, want)
+				expect(t, effects.Load(), int64(1))
+			})
+		}
+	}
+}
+
+func TestFrameworksRefuseTheUsualGinAdapterBeforeTheHandler(t *testing.T) {
+	var effects atomic.Int64
+	count := func(context.Context) { effects.Add(1) }
+	post := serveTest(t, ginApplication(usualGinAdapter(newMiddleware(t).Handler))(count))
+	expect(t, post("/created", "Idempotency-Key", t.Name()).status, 500)
+
+	post = serveTest(t, ginApplication(usualGinAdapter(new(oncegate.Journal).Handler))(count))
+	expect(t, post("/created", "Idempotency-Journal", headerFor(t.Name())).status, 500)
+	expect(t, effects.Load(), int64(0))
+	expect(t, post("/created").status, 201)
+}
+
+func TestFrameworksWithoutAnAdapterFinishNoUnprovenJournal(t *testing.T) {
 	needsCluster(t)
 	j := newJournal(t, 1)
-	recovery := gin.RecoveryWithWriter(nil)
 	for name, build := range map[string]application{
-		"gin":        ginApplication(usualGinAdapter(j.Handler), mapErrors, recovery),
-		"gin-late":   ginApplication(mapErrors, usualGinAdapter(j.Handler)),
 		"gin-engine": ginApplication(mapErrors).inside(j.Handler),
+		"gin-hidden": ginApplication(mapErrors).inside(cors).inside(j.Handler),
 		"echo-gzip":  echoApplication(echomiddleware.Gzip(), echo.WrapMiddleware(j.Handler)),
 		"echo-own":   echoApplication(renamedEchoAdapter(j.Handler)),
-		"echo":       echoApplication(echo.WrapMiddleware(j.Handler)),
 	} {
 		t.Run(name, func(t *testing.T) {
 			post := serveTest(t, build(chargeIn(j)))
-			send := func(end string) reply {
-				return post("/"+end, "Idempotency-Journal", headerFor(t.Name()+end))
+			isFinished := func(end string) bool {
+				got := post("/"+end, "Idempotency-Journal", headerFor(t.Name()+end))
+				isComplete := got.marker == "complete"
+				expect(t, must(j.Inspect(background, t.Name()+end)).State == "finished", isComplete)
+				return isComplete
 			}
-			state := func(end string) string {
-				return must(j.Inspect(background, t.Name()+end)).State
-			}
-
-			declined := send("declined")
-			expect(t, fmt.Sprint(declined.status, declined.marker), "402complete")
-			for _, end := range []string{"failed", "panicked"} {
-				expect(t, send(end).marker, "incomplete")
-				expect(t, state(end), "open")
-			}
-			if name == "echo" || name == "echo-gzip" || name == "echo-own" {
-				expect(t, send("silent").marker, "incomplete")
-				for state("silent") != "finished" {
-					time.Sleep(10 * time.Millisecond)
-				}
-			}
-			expect(t, send("silent"), reply{200, "complete", ""})
+			expect(t, isFinished("created"), true)
+			expect(t, isFinished("silent"), name == "gin-engine")
+			expect(t, isFinished("failed") || isFinished("panicked"), false)
 		})
 	}
 }
@@ -77,25 +156,6 @@ func renamedEchoAdapter(wrap func(http.Handler) http.Handler) echo.MiddlewareFun
 	}
 }
 
-func TestRequiredJournalFinishesOnlyASuccessBehindAnUnknownEchoAdapter(t *testing.T) {
-	needsOneDialect(t)
-	j := newJournal(t, 1)
-	required := pinTo(t, j) + "; entry=always"
-	post := serveTest(t, echoApplication(renamedEchoAdapter(j.Handler))(chargeIn(j)))
-	send := func(end string) reply {
-		return post("/"+end, "Idempotency-Journal", headerFor(t.Name()+end)+required)
-	}
-
-	expect(t, send("failed").marker, "incomplete")
-	expect(t, send("created").marker, "complete")
-	expect(t, send("silent").marker, "incomplete")
-	for must(j.Inspect(background, t.Name()+"silent")).State != "finished" {
-		time.Sleep(10 * time.Millisecond)
-	}
-	expect(t, send("silent"), reply{200, "complete", ""})
-	expect(t, must(j.Inspect(background, t.Name()+"failed")).State, "open")
-}
-
 func TestFrameworksStoreASilentSuccessThroughMiddlewareAndJournal(t *testing.T) {
 	needsCluster(t)
 	j := newJournal(t, 1)
@@ -106,63 +166,17 @@ func TestFrameworksStoreASilentSuccessThroughMiddlewareAndJournal(t *testing.T) 
 	pay := func(_ http.ResponseWriter, r *http.Request) {
 		must(oncegate.CallOnce(r.Context(), must(j.Begin(r.Context())), "charge", count))
 	}
-	inGin := func(middleware ...gin.HandlerFunc) http.Handler {
-		router := newGin(middleware...)
-		router.POST("/transfers", gin.WrapF(pay))
-		return router
-	}
-	inEcho := func(middleware ...echo.MiddlewareFunc) http.Handler {
-		router := newEcho(middleware...)
-		router.POST("/transfers", echo.WrapHandler(http.HandlerFunc(pay)))
-		return router
-	}
-	for name, handler := range map[string]http.Handler{
-		"gin-engine": both(inGin()),
-		"gin-one":    inGin(usualGinAdapter(both)),
-		"gin-two":    inGin(usualGinAdapter(protect.Handler), usualGinAdapter(j.Handler)),
-		"echo-one":   inEcho(echo.WrapMiddleware(both)),
-		"echo-two":   inEcho(echo.WrapMiddleware(protect.Handler), echo.WrapMiddleware(j.Handler)),
-	} {
-		t.Run(name, func(t *testing.T) {
-			post := serveTest(t, handler)
-			for range 3 {
-				expect(t, post("/transfers", "Idempotency-Key", t.Name()).status, 200)
-			}
-			expect(t, effects.Swap(0), int64(1))
-		})
-	}
-}
-
-func TestFrameworksKeepTheSilentHandlersOfAHiddenGinEngine(t *testing.T) {
-	protect := newMiddleware(t)
-	hide := func(next http.Handler) http.Handler { return http.HandlerFunc(next.ServeHTTP) }
-	for name, build := range map[string]application{
-		"around": ginApplication().inside(hide).inside(protect.Handler),
-		"inside": ginApplication(usualGinAdapter(protect.Handler)).inside(hide),
-	} {
-		post := serveTest(t, build(func(context.Context) {}))
-		for end, want := range map[string]int{"silent": 200, "empty": 204} {
-			for range 2 {
-				expect(t, post("/"+end, "Idempotency-Key", t.Name()+name+end).status, want)
-			}
+	router := newGin()
+	router.POST("/transfers", gin.WrapF(pay))
+	inEcho := newEcho()
+	inEcho.POST("/transfers", echo.WrapHandler(both(http.HandlerFunc(pay))))
+	for name, handler := range map[string]http.Handler{"gin": both(router), "echo": inEcho} {
+		post := serveTest(t, handler)
+		for range 3 {
+			expect(t, post("/transfers", "Idempotency-Key", t.Name()+name).status, 200)
 		}
+		expect(t, effects.Swap(0), int64(1))
 	}
-}
-
-func TestFrameworksStoreASilentEchoHandlerOnAnyServer(t *testing.T) {
-	var runs atomic.Int64
-	router := newEcho(echo.WrapMiddleware(newMiddleware(t).Handler))
-	router.POST("/pay", func(*echo.Context) error {
-		runs.Add(1)
-		return nil
-	})
-	post := serveTest(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		router.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
-	}))
-	for range 2 {
-		expect(t, post("/pay", "Idempotency-Key", t.Name()).status, 200)
-	}
-	expect(t, runs.Load(), int64(1))
 }
 
 func TestFrameworksRunTheMiddlewareOfAWrappedGinEngineOnce(t *testing.T) {
@@ -230,7 +244,7 @@ func TestFrameworksBeginOnlyAListedRouteOnDemand(t *testing.T) {
 	header := headerFor(t.Name())
 
 	expect(t, post("/unlisted", "Idempotency-Journal", header).status, 500)
-	expect(t, post(prefix+"/listed", "Idempotency-Journal", header+"; required").status, 503)
+	expect(t, post(prefix+"/listed", "Idempotency-Journal", header+"; required; entry=known").status, 503)
 	expect(t, charged.Load(), int64(0))
 	for range 2 {
 		expect(t, post("/listed", "Idempotency-Journal", header), reply{200, "complete", ""})

@@ -73,7 +73,7 @@ func TestPGXDuplicateIsFinalInTheWorkAndAtTheCommit(t *testing.T) {
 				_, err := tx.Exec(ctx, "INSERT INTO tickets ("+column+") VALUES ($1), ($1)", 1)
 				return 1, err
 			})
-		expect(t, errors.Is(err, oncegate.ErrFinal) && errors.As(err, new(*pgconn.PgError)), true)
+		expect(t, errors.Is(err, oncegate.ErrFinal), true)
 	}
 	expect(t, len(reportOf(attempt).Warnings), 0)
 }

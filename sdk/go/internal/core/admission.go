@@ -19,10 +19,10 @@ type Refusal struct {
 	Explanation string
 }
 
-// The refusals that every gateway can get.
+// The refusals, by what the request lacks.
 var (
 	RefusedHeader = &Refusal{"header", http.StatusNotFound,
-		"the request has the prefix of a required journal, but not its header"}
+		"the request has the prefix of a required journal, but no header that allows it"}
 	RefusedRoute = &Refusal{"route", http.StatusNotFound,
 		"the route requires a journal, but Journal.Routes does not list it"}
 	RefusedPrefix = &Refusal{"prefix", http.StatusNotFound,
@@ -33,12 +33,7 @@ var (
 type Wrapper struct {
 	Journal *Journal
 	Routes  RouteList
-	Mounted http.Handler
-	// CheckOlderGateway gets the requests whose journal is required, but names no entry.
-	CheckOlderGateway func(h *Wrapper, r *http.Request, isPrefixed, isListed bool) *Refusal
 }
-
-func (h *Wrapper) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.Mounted.ServeHTTP(w, r) }
 
 // Serve admits or refuses a request, and marks its response.
 func (h *Wrapper) Serve(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -47,7 +42,7 @@ func (h *Wrapper) Serve(w http.ResponseWriter, r *http.Request, next http.Handle
 	isListed := len(slot.header) > 0 && h.Routes.Match(r.Method, path)
 	entry := slot.entry()
 
-	if refused := h.check(r, slot, isPrefixed, isListed); refused != nil {
+	if refused := h.check(slot, isPrefixed, isListed); refused != nil {
 		WarnOnce(h.Journal.Log(), refused.Explanation, "method", r.Method, "path", r.URL.Path)
 		w.Header().Set(JournalHeader, fmt.Sprintf("refused; reason=%q", refused.Reason))
 		http.Error(w, "oncegate: "+refused.Explanation, refused.Status)
@@ -71,7 +66,7 @@ func (h *Wrapper) Serve(w http.ResponseWriter, r *http.Request, next http.Handle
 // slotOf shares the slot of an outer wrapper, so that neither misses the other's attempt.
 func (h *Wrapper) slotOf(r *http.Request) *Slot {
 	header := r.Header.Values(JournalHeader)
-	if outer := valueIn[*Slot](r.Context(), slotKey{}); outer.serves(header) {
+	if outer := ValueIn[*Slot](r.Context(), slotKey{}); outer.serves(header) {
 		return outer
 	}
 	slot := newSlot(h.Journal, header)
@@ -81,15 +76,15 @@ func (h *Wrapper) slotOf(r *http.Request) *Slot {
 }
 
 // check returns nil if the request may reach the application.
-func (h *Wrapper) check(r *http.Request, slot *Slot, isPrefixed, isListed bool) *Refusal {
+func (h *Wrapper) check(slot *Slot, isPrefixed, isListed bool) *Refusal {
 	entry := slot.entry()
 	needsPrefix := entry == entryExisting || entry == entryKnown
 
 	switch {
 	case entry == "" && h.Routes == nil:
 		return nil
-	case entry == "" && slot.isRequired():
-		return h.CheckOlderGateway(h, r, isPrefixed, isListed)
+	case entry == "" && slot.isRequired() && !isPrefixed:
+		return RefusedPrefix
 	case isPrefixed && !needsPrefix:
 		return RefusedHeader
 	case isPrefixed && !isListed:

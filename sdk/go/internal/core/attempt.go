@@ -93,7 +93,7 @@ func newAttempt(ctx context.Context, j *Journal, slot *Slot) *Attempt {
 
 func (j *Journal) BeginHeader(ctx context.Context, lines []string) (*Attempt, error) {
 	// A wrapper that missed this attempt would report that none has begun.
-	if slot := valueIn[*Slot](ctx, ambientKey{}); slot.serves(lines) && slot.isRequired() {
+	if slot := ValueIn[*Slot](ctx, ambientKey{}); slot.serves(lines) && slot.isRequired() {
 		return slot.Begin(ctx, j)
 	}
 	watchedSlots.disclaim(lines)

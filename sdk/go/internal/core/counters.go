@@ -42,7 +42,7 @@ func (s *step) countersBeforeCall(ctx context.Context) (counters, error) {
 	}
 	before, err := s.parent.unobserved.counters(ctx)
 	switch {
-	case SQLState(err) == inFailedTransaction:
+	case sqlState(err) == inFailedTransaction:
 		return nil, nil // Such a transaction takes no write, and the call may be its refund.
 	case err != nil:
 		const advice = "the transaction is broken or busy; close its Rows before the call %q: %w"

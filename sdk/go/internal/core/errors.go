@@ -18,6 +18,7 @@ const (
 	ErrKeyReused     Kind = "key reused"
 	ErrIndeterminate Kind = "indeterminate"
 	ErrNotReplayable Kind = "not replayable"
+	ErrSerialization Kind = "result is not JSON"
 	ErrLeaseLost     Kind = "lease lost"
 	ErrNotRecorded   Kind = "not recorded"
 	ErrRejected      Kind = "rejected"

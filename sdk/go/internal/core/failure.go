@@ -80,7 +80,7 @@ func Bodies(e *FinalError) (full, short []byte) {
 		content := Object{"type": e.Type, "message": message, "data": data}
 		return fmt.Appendf(nil, "%c%s\n", recordSeparator, content.Encode())
 	}
-	data, _ := Marshal(e.Data) // Data that cannot be encoded is stored as null.
+	data, _ := Marshal("data", e.Data) // Data that cannot be encoded is stored as null.
 	return body(e.Message, data), body(fmt.Sprintf("%.*s", shortMessageMax, e.Message), nil)
 }
 

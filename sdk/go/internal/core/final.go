@@ -1,31 +1,23 @@
 package core
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 	"strings"
-	"sync/atomic"
 )
 
-// StoredErrorMax is the size of the largest final error that a journal keeps.
-const StoredErrorMax = 64 << 10
+// storedErrorMax is the size of the largest final error that a journal keeps.
+const storedErrorMax = 64 << 10
 
 // ErrorRule selects final errors.
 type ErrorRule struct {
-	// Describe returns nil unless the error is final. It also names the fields that it has left out
-	// because they look like credentials.
-	Describe func(err error, isRequired bool) (final *FinalError, secrets []string)
-	// Reveal returns the data of a described error with the listed credentials, for the attempt
-	// that returned it. Only rules that copy have it.
-	Reveal func(err error) any
-	// Rebuild returns nil unless this rule described the error.
-	Rebuild func(*FinalError) error
-	// IsFaithful compares an error with what Rebuild makes of it. Only rules that copy have it.
-	IsFaithful func(original, rebuilt error) bool
+	// Describe returns nil unless the error is final.
+	Describe func(err error) *FinalError
+	// Sentinel is what [errors.Is] finds in the errors that this rule has described, or nil.
+	Sentinel error
 	// NamesTimeout reports whether the rule selects only timeouts. A policy does not have it.
 	NamesTimeout func() bool
 }
@@ -43,25 +35,37 @@ func (a *Attempt) FinalOn(rules ...ErrorRule) *Attempt {
 }
 
 func ErrorIs(target error) ErrorRule {
-	name := TypeName(reflect.TypeOf(target))
-	return ErrorRule{Describe: func(err error, _ bool) (*FinalError, []string) {
+	return ErrorRule{Describe: func(err error) *FinalError {
 		if !errors.Is(err, target) {
-			return nil, nil
-		}
-		return &FinalError{Type: name, Message: target.Error()}, nil
-	}, Rebuild: func(stored *FinalError) error {
-		if stored.Type != name || stored.Message != target.Error() {
 			return nil
 		}
-		return target
-	}, NamesTimeout: func() bool { return host.TimedOut(target) != No }}
+		return &FinalError{Type: TypeName(reflect.TypeOf(target)), Message: target.Error()}
+	}, Sentinel: target, NamesTimeout: func() bool { return host.TimedOut(target) != No }}
+}
+
+// ErrorAs stores only the name of the error's type, because its text and fields may hold secrets.
+func ErrorAs[E error](isFinal func(E) bool, namesTimeout func() bool) ErrorRule {
+	return ErrorRule{Describe: func(err error) *FinalError {
+		var found E
+		if !errors.As(err, &found) || isFinal != nil && !isFinal(found) {
+			return nil
+		}
+		name := TypeName(reflect.TypeOf(found))
+		return &FinalError{Type: name, Message: "the work failed with " + name}
+	}, NamesTimeout: namesTimeout}
 }
 
 func ErrorPolicy(policy func(error) error) ErrorRule {
-	return ErrorRule{Describe: func(err error, _ bool) (*FinalError, []string) {
+	return ErrorRule{Describe: func(err error) *FinalError {
 		final, _ := Marked(policy(err)).(*FinalError)
-		return final, nil
-	}, Rebuild: func(*FinalError) error { return nil }}
+		return final
+	}}
+}
+
+// standsFor reports whether the stored error is this rule's sentinel.
+func (r ErrorRule) standsFor(stored *FinalError) bool {
+	return r.Sentinel != nil && stored.Type == TypeName(reflect.TypeOf(r.Sentinel)) &&
+		stored.Message == r.Sentinel.Error()
 }
 
 // TypeName omits the import path, which changes with a library's major version. Journals have
@@ -83,17 +87,16 @@ func (s *step) finalForm(err error) json.RawMessage {
 	if final == nil {
 		return nil
 	}
-	data, _ := Marshal(final.Data) // Data that cannot be encoded is stored as null.
+	data, _ := Marshal("data", final.Data) // Data that cannot be encoded is stored as null.
 	content := Object{"type": final.Type, "message": final.Message, "data": data}
 	short := func(text string) string { return fmt.Sprintf("%.*s", shortMessageMax, text) }
 	cuts := []Object{{"type": short(final.Type), "message": short(final.Message)}, {"data": nil}}
 	for _, cut := range cuts {
-		if len(content.Encode()) > StoredErrorMax {
+		if len(content.Encode()) > storedErrorMax {
 			content = content.With(cut)
 		}
 	}
-	s.revealedAs = content.Encode()
-	return s.revealedAs
+	return content.Encode()
 }
 
 // judge applies the application's rules to an error of the work.
@@ -101,7 +104,7 @@ func (s *step) judge(err error) (final *FinalError) {
 	if !s.isConclusive(err) {
 		return nil
 	}
-	// What a nested call's rule has made final is for this step's own rules to judge.
+	// A sentinel that a nested call has made final is for this step's own rules to judge.
 	isExplicit := errors.As(err, &final) && !errors.As(err, new(*rebuiltError))
 	isSelected := isExplicit && final != nil && !final.stored
 	if isSelected && !s.hasTimedOut(err, false) {
@@ -110,14 +113,8 @@ func (s *step) judge(err error) (final *FinalError) {
 
 	for _, rule := range s.rules {
 		var described *FinalError
-		var secrets []string
-		s.guard(func() { described, secrets = rule.Describe(err, s.slot.isRequired()) })
+		s.guard(func() { described = rule.Describe(err) })
 		if described != nil && !s.hasTimedOut(err, rule.isOfTimeouts()) {
-			s.checkCopy(rule, err, described)
-			if len(secrets) > 0 {
-				s.warnOfRedaction(described.Type, secrets)
-				s.reveal(rule, err, *described)
-			}
 			return described
 		}
 		isSelected = isSelected || described != nil
@@ -129,60 +126,16 @@ func (s *step) judge(err error) (final *FinalError) {
 	return nil
 }
 
-// reveal does nothing in a required journal, whose attempts all get the same error.
-func (s *step) reveal(rule ErrorRule, original error, described FinalError) {
-	if rule.Reveal == nil || s.slot.isRequired() {
-		return
-	}
-	s.guard(func() {
-		described.Data = rule.Reveal(original)
-		s.revealed = rule.Rebuild(&described)
-	})
-}
-
-// The names of fields can come from data, so the warnings about them need a limit.
-const redactionWarningsMax = 1000
-
-var redactionWarnings atomic.Int64
-
-func (s *step) warnOfRedaction(kind string, fields []string) {
-	slices.Sort(fields)
-	message := fmt.Sprintf("the recorded copy of a %s lacks the fields %v, which are named like "+
-		"credentials; if the handler needs them, return an oncegate.FinalError with that data",
-		kind, slices.Compact(fields))
-	_, isRepeated := warnings.Load(message)
-	if !isRepeated && redactionWarnings.Add(1) <= redactionWarningsMax {
-		s.warnOnce(message)
-	}
-}
-
-func (s *step) checkCopy(rule ErrorRule, original error, described *FinalError) {
-	if rule.IsFaithful == nil {
-		return
-	}
-	isFaithful := false
-	s.guard(func() { isFaithful = rule.IsFaithful(original, rule.Rebuild(described)) })
-	if !isFaithful {
-		s.warn("unfaithful-error", "the handler gets an incomplete copy of a "+described.Type+
-			"; return an oncegate.FinalError with the data that you need")
-	}
-}
-
 // raise returns the error for a stored form.
 func (s *step) raise(stored json.RawMessage) error {
 	var final *FinalError
 	if !errors.As(StoredError(append([]byte{recordSeparator}, stored...), !s.hasWorked), &final) {
 		return blocked(s.name, "unrecordable", "its recorded error cannot be decoded")
 	}
-	// Another attempt may have recorded its error first. The FinalError stays redacted, because a
-	// worker around the step would store its data.
-	if s.revealed != nil && bytes.Equal(stored, s.revealedAs) {
-		return &Error{Kind: ErrFinal, cause: &rebuiltError{final, s.revealed}, isOfStep: true}
-	}
 	for _, rule := range s.rules {
-		var own error
-		if s.guard(func() { own = rule.Rebuild(final) }); own != nil {
-			return &Error{Kind: ErrFinal, cause: &rebuiltError{final, own}, isOfStep: true}
+		isSentinel := false
+		if s.guard(func() { isSentinel = rule.standsFor(final) }); isSentinel {
+			return &Error{Kind: ErrFinal, cause: &rebuiltError{final, rule.Sentinel}, isOfStep: true}
 		}
 	}
 	final.stored = false // A worker that returns it ends with it.
@@ -208,7 +161,7 @@ func (e *copiedError) Is(target error) bool {
 	return sentinel != nil && sentinel.Type == e.Type && sentinel.Message == e.Message
 }
 
-// rebuiltError is both a final error and the application's own.
+// rebuiltError is both a final error and the application's sentinel.
 type rebuiltError struct {
 	*FinalError
 	own error

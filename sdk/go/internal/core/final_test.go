@@ -17,14 +17,9 @@ import (
 	"oncegate/internal/core"
 )
 
-type cardError struct {
-	Code, APIKey, Body string
-	Amount             int64
-	Request            *http.Request
-	Context            map[string]string
-}
+type cardError struct{ Code, Card string }
 
-func (e *cardError) Error() string { return "declined" }
+func (e *cardError) Error() string { return "declined " + e.Card }
 
 func loggingJournal() (*Journal, *strings.Builder) {
 	core.ForgetWarnings()
@@ -45,44 +40,27 @@ func charge[T any](attempt *Attempt, result T, failure error) error {
 	return err
 }
 
-func TestFinalErrorKeepsItsFieldsButStoresNoCredentials(t *testing.T) {
+func TestRuleKeepsOnlyTheNameOfAnErrorsType(t *testing.T) {
 	attempt, log := unjournaled()
-	original := &cardError{"expired", "sk_1", strings.Repeat("x", core.StoredErrorMax), 1<<62 + 1,
-		&http.Request{Host: "sk_1"}, map[string]string{"Authorization": "sk_1", "order": "7"}}
-	err := charge(attempt.FinalOn(ErrorAs[*cardError](nil)), 0, fmt.Errorf("pay: %w", original))
-	var rebuilt *cardError
+	original := fmt.Errorf("pay: %w", &cardError{"expired", "4242"})
+	err := charge(attempt.FinalOn(ErrorAs[*cardError](nil)), 0, original)
 	var stored *FinalError
-	expect(t, errors.Is(err, ErrFinal) && errors.As(err, &rebuilt) && errors.As(err, &stored), true)
-	expect(t, fmt.Sprint(rebuilt.Code, rebuilt.Context), "expiredmap[Authorization:sk_1 order:7]")
-	expect(t, rebuilt.Amount, original.Amount)
-	expect(t, strings.Contains(fmt.Sprint(stored.Data), "sk_1"), false)
+	expect(t, errors.Is(err, ErrFinal) && errors.As(err, &stored), true)
+	expect(t, errors.As(err, new(*cardError)), false)
+	expect(t, stored.Type, "core_test.cardError")
+	expect(t, stored.Data, nil)
+	expect(t, strings.Contains(err.Error(), "4242"), false)
 	key, _ := Call(background, attempt, "refund", echoKey, WithKey("own"), WithFallbackKey("other"))
 	expect(t, key, "own")
 	expect(t, attempt.Finish(http.StatusPaymentRequired), "")
-	expect(t, strings.Contains(log.String(), "incomplete copy"), true) // Body was too large.
-	expect(t, strings.Contains(log.String(), "APIKey Authorization"), true)
-	expect(t, strings.Count(log.String(), "\n"), 2)
+	expect(t, log.String(), "")
 }
-
-type quotaError struct{ RemainingTokens int }
-
-func (e *quotaError) Error() string { return "over quota" }
 
 // attemptOf returns an attempt that records nothing, but may have the rules of a required journal.
 func attemptOf(isRequired bool) (*Attempt, *strings.Builder) {
 	attempt, log := unjournaled()
 	(*core.Attempt)(attempt).Require(isRequired)
 	return attempt, log
-}
-
-func TestOnlyARequiredJournalRedactsMoreThanTheRuleOf050(t *testing.T) {
-	for isRequired, want := range map[bool]int{false: 3, true: 0} {
-		attempt, log := attemptOf(isRequired)
-		var copied *quotaError
-		errors.As(charge(attempt.FinalOn(ErrorAs[*quotaError](nil)), 0, &quotaError{3}), &copied)
-		expect(t, copied.RemainingTokens, want)
-		expect(t, strings.Contains(log.String(), "RemainingTokens"), isRequired)
-	}
 }
 
 type (

@@ -37,7 +37,7 @@ func WithProtection(ctx context.Context, running Protection) context.Context {
 
 // ProtectionIn returns nil unless the request is protected.
 func ProtectionIn(ctx context.Context) Protection {
-	return valueIn[Protection](ctx, protectionKey{})
+	return ValueIn[Protection](ctx, protectionKey{})
 }
 
 func leaseIn(ctx context.Context) context.Context {
@@ -49,7 +49,7 @@ func leaseIn(ctx context.Context) context.Context {
 
 // HandlerStates returns those of the request's wrapper and of its middleware.
 func HandlerStates(ctx context.Context) (states []*HandlerState) {
-	if slot := valueIn[*Slot](ctx, slotKey{}); slot != nil {
+	if slot := ValueIn[*Slot](ctx, slotKey{}); slot != nil {
 		states = append(states, &slot.handler)
 	}
 	if running := ProtectionIn(ctx); running != nil {
@@ -71,8 +71,6 @@ type HandlerState struct {
 	IsObserved  atomic.Bool
 	HasPanicked atomic.Bool
 	Returned    atomic.Pointer[error]
-	// IsLate is set if a protected handler has returned, and the framework may still respond.
-	IsLate atomic.Bool
 	// Framework has what a host keeps about the request.
 	Framework atomic.Value
 }
@@ -99,7 +97,7 @@ func (h *HandlerState) HasReturnedError() bool {
 // HasFailed reports whether the response that is beginning leaves the key's outcome unknown.
 func (h *HandlerState) HasFailed(log *slog.Logger, status int) bool {
 	failed, _ := h.ask(log, status)
-	return countsAsFailure(failed, false)
+	return countsAsFailure(failed)
 }
 
 func (h *HandlerState) ask(log *slog.Logger, status int) (Answer, error) {

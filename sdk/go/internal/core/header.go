@@ -65,7 +65,7 @@ type journalRequest struct {
 	database string
 	// isMovable is set if no attempt can have run, so that a pin of 0.6.0 is not kept.
 	isMovable bool
-	// entry says how the request may enter. It is empty in a grant, and behind a gateway of 0.6.0.
+	// entry says how the request may enter. It is empty in a grant.
 	entry string
 	// began and open are what earlier attempts have reported. began is 0 if none has.
 	began int64

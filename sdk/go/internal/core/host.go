@@ -106,8 +106,5 @@ func countsAsTimeout(timedOut Answer, isNamed, isRequired bool) bool {
 	return timedOut != No
 }
 
-// countsAsFailure decides on Failed. Without a required journal, the handler may be correct, and
-// its client would get this response without oncegate too.
-func countsAsFailure(failed Answer, isRequired bool) bool {
-	return failed == Yes || failed == Unknown && isRequired
-}
+// countsAsFailure decides on Failed. A framework's success may stand in for a handler that panicked.
+func countsAsFailure(failed Answer) bool { return failed != No }

@@ -109,7 +109,7 @@ func (j *Journal) Reopen(ctx context.Context, request string) error {
 }
 
 func (j *Journal) Resolve(ctx context.Context, request, step string, result any) error {
-	encoded, err := Marshal(result)
+	encoded, err := Marshal("result", result)
 	if err != nil {
 		return Errorf(ErrJournal, "the result is not JSON: %w", err)
 	}

@@ -61,11 +61,11 @@ func (s *step) digestPayload() error {
 		const advice = "the call %q is inside a transaction, so it needs attempt.WithPayload"
 		return Errorf(ErrJournal, advice, s.name)
 	}
-	encoded, err := Marshal(s.payload)
+	encoded, err := Marshal("payload", s.payload)
 	if err != nil {
 		return Errorf(ErrJournal, "the payload of %q is not JSON: %w", s.name, err)
 	}
-	if field := lostField(reflect.ValueOf(s.payload)); field != "" {
+	if _, field := findMember(reflect.ValueOf(s.payload), 0, losesField); field != nil {
 		return Errorf(ErrJournal, "the payload of %q has the unexported field %s", s.name, field)
 	}
 

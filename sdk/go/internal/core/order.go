@@ -71,10 +71,7 @@ func (s *step) checkPlace(ctx context.Context, place Place) error {
 	case s.request != nil && place.IsInTransaction:
 		const advice = "a step is inside a transaction that is no step, whose writes a crash can " +
 			"repeat; make that transaction a step of attempt.WithCalls()"
-		if s.isStrict() {
-			return Errorf(ErrJournal, "step %q: %s", s.name, advice)
-		}
-		s.warn("foreign-session", advice)
+		return Errorf(ErrJournal, "step %q: %s", s.name, advice)
 	}
 	return nil
 }
@@ -220,3 +217,11 @@ type (
 	// stepKey has the innermost step of any attempt.
 	stepKey struct{}
 )
+
+// IsInTransaction reports whether this goroutine runs inside a transaction of a library or a step.
+func IsInTransaction(ctx context.Context) bool {
+	place := host.Place()
+	s := ValueIn[*step](ctx, stepKey{})
+	isInStep := place.Depth > 0 && s != nil && (s.kind == kindTransaction || s.parent != nil)
+	return place.IsInTransaction || isInStep
+}

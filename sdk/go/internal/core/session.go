@@ -123,8 +123,8 @@ func discard(conn *sql.Conn) {
 	_ = conn.Raw(func(any) error { return driver.ErrBadConn })
 }
 
-// SQLState returns the code of a driver's error, or "".
-func SQLState(err error) string {
+// sqlState returns the code of a driver's error, or "".
+func sqlState(err error) string {
 	var coded interface{ SQLState() string }
 	if errors.As(err, &coded) {
 		return coded.SQLState()
@@ -133,7 +133,7 @@ func SQLState(err error) string {
 }
 
 func lacksColumns(err error) bool {
-	return SQLState(err) == undefinedColumn ||
+	return sqlState(err) == undefinedColumn ||
 		err != nil && missingColumn.MatchString(err.Error())
 }
 

@@ -17,8 +17,8 @@ type (
 	ambientKey struct{}
 )
 
-// valueIn also accepts a framework's context that hides the values of its request.
-func valueIn[T any](ctx context.Context, key any) T {
+// ValueIn also accepts a framework's context that hides the values of its request.
+func ValueIn[T any](ctx context.Context, key any) T {
 	value, isFound := ctx.Value(key).(T)
 	if !isFound {
 		if request := host.RequestContext(ctx); request != nil {
@@ -33,7 +33,7 @@ func valueIn[T any](ctx context.Context, key any) T {
 var servesJournals atomic.Bool
 
 // HasSlot reports whether ctx leads to a request or a job, or is declared to serve none.
-func HasSlot(ctx context.Context) bool { return valueIn[*Slot](ctx, ambientKey{}) != nil }
+func HasSlot(ctx context.Context) bool { return ValueIn[*Slot](ctx, ambientKey{}) != nil }
 
 func Unrecorded(ctx context.Context) context.Context {
 	if HasSlot(ctx) {
@@ -43,7 +43,7 @@ func Unrecorded(ctx context.Context) context.Context {
 }
 
 func CurrentAttempt(ctx context.Context) *Attempt {
-	slot := cmp.Or(valueIn[*Slot](ctx, ambientKey{}), &Slot{})
+	slot := cmp.Or(ValueIn[*Slot](ctx, ambientKey{}), &Slot{})
 	if ensureBegun := slot.ensureBegun.Load(); ensureBegun != nil {
 		(*ensureBegun)()
 	}
@@ -205,17 +205,6 @@ func (s *Slot) Blame(err error) {
 	if s.Seal() {
 		s.attempt.reporter.fail("", err)
 	}
-}
-
-// hasFailed reports whether an attempt has begun and cannot finish with a success.
-func (s *Slot) hasFailed() bool {
-	a := s.current()
-	if a == nil {
-		return false
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.failure != nil || a.running > 0 || a.checkAllVisited() != nil
 }
 
 // review follows a handler that has no journal, whose status is not observed.

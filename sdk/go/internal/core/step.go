@@ -34,9 +34,6 @@ type step struct {
 	// unrecordable is set if the work's result cannot pass through JSON, or verify interrupts it.
 	unrecordable                       error
 	hasWorked, isRolledBack, isRenewed bool
-	// revealed is the work's final error with its credentials, and revealedAs is its stored form.
-	revealed   error
-	revealedAs []byte
 	// storedKind is the step's kind in the journal, where that is known.
 	storedKind string
 	// isOpen is set if this attempt has started the call and has not withdrawn it.
@@ -214,7 +211,7 @@ func perform[T any](
 	}
 
 	stored := storedForm(&value)
-	if result, err = Marshal(stored); err == nil {
+	if result, err = Marshal("result", stored); err == nil {
 		result, err = host.SaveKeys(stored, result)
 	}
 	if err == nil {
@@ -223,8 +220,8 @@ func perform[T any](
 	if err != nil {
 		const advice = "its result cannot be recorded (%v); return only the fields that you need"
 		s.unrecordable = blocked(s.name, "unrecordable", fmt.Sprintf(advice, err))
-	} else if field := lostField(reflect.ValueOf(stored)); field != "" {
-		s.warnOnce("a result is recorded without the unexported field " + field)
+	} else if _, lost := findMember(reflect.ValueOf(stored), 0, losesField); lost != nil {
+		s.warnOnce("a result is recorded without the unexported field " + lost.Error())
 	}
 	return result, nil
 }

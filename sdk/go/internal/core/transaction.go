@@ -198,7 +198,7 @@ func (t *transaction) conclude(ctx context.Context, err error) (outcome, error) 
 	}
 	if t.hasCalls() && t.hasWorked && Details(err).Kind == ErrJournal {
 		// PostgreSQL often finds a conflict only at the end, and has then rolled back.
-		t.isConflict = SQLState(err) == serializationFailure
+		t.isConflict = sqlState(err) == serializationFailure
 	}
 	if t.refusal == nil {
 		return outcome{}, err

@@ -73,7 +73,7 @@ func (c *pipelineConnection) commit(ctx context.Context) (string, error) {
 		return rows[0], nil
 	case len(rows) == len(texts):
 		c.t.refusal = err
-	case SQLState(err) == divisionByZero:
+	case sqlState(err) == divisionByZero:
 		return "", errNotRecorded
 	}
 	return "", databaseError(err)

@@ -134,7 +134,7 @@ func (c *sqlConnection) record(ctx context.Context) (kind string, err error) {
 	case c.joinsGuard():
 		both := c.t.lastStatement() + sqlKindOrFailure + ";" + sqlUnguard
 		err = c.db.scan(ctx, both, c.t.arguments, &kind)
-		if SQLState(err) == divisionByZero {
+		if sqlState(err) == divisionByZero {
 			return "", nil
 		}
 		return kind, err

@@ -2,7 +2,6 @@ package core
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"regexp"
 	"runtime/debug"
@@ -12,7 +11,7 @@ import (
 var undecided = regexp.MustCompile(`(?i)^\s*(retryable|unknown)`)
 
 func (j *Journal) Begin(ctx context.Context) (*Attempt, error) {
-	slot := valueIn[*Slot](ctx, slotKey{})
+	slot := ValueIn[*Slot](ctx, slotKey{})
 	if slot == nil {
 		return nil, Errorf(ErrJournal, "Begin needs the context of a request that has passed "+
 			"Journal.Routes or Journal.Handler, or Middleware.WithJournal if you use Middleware")
@@ -33,7 +32,7 @@ func (s *Slot) serve(w http.ResponseWriter, original *http.Request, next http.Ha
 
 	defer watchedSlots.watch(s)()
 
-	marking := &MarkingWriter{ResponseWriter: w, slot: s, request: r}
+	marking := &markingWriter{ResponseWriter: w, slot: s, request: r}
 	hasReturned := false
 	defer func() {
 		switch {
@@ -41,13 +40,13 @@ func (s *Slot) serve(w http.ResponseWriter, original *http.Request, next http.Ha
 		case !s.hasMarker():
 			if !hasReturned {
 				// An outer layer may respond to the panic.
-				marking.Mark(http.StatusInternalServerError)
+				marking.mark(http.StatusInternalServerError)
 			}
 		case hasReturned:
 			marking.endWithoutResponse()
 		case ProtectionIn(ctx) != nil:
 			s.Blame(ErrPanicked)
-			marking.Mark(http.StatusInternalServerError) // Middleware reports the panic.
+			marking.mark(http.StatusInternalServerError) // Middleware reports the panic.
 		default:
 			s.Blame(ErrPanicked)
 			marking.fail()
@@ -62,63 +61,29 @@ func (s *Slot) serve(w http.ResponseWriter, original *http.Request, next http.Ha
 	hasReturned = true
 }
 
-// MarkingWriter sets the marker just before the response's head is written.
-type MarkingWriter struct {
+// markingWriter sets the marker just before the response's head is written.
+type markingWriter struct {
 	http.ResponseWriter
 	slot     *Slot
 	request  *http.Request
 	hasBegun bool
-	// Late is set if the framework may respond after the handler has returned.
-	Late Deferral
 }
 
-// Deferral takes over a response that its handler has left to the framework.
-type Deferral interface {
-	// Await is called once the handler has returned without a response.
-	Await(request context.Context)
-	// SendHead is called after a status has been passed on.
-	SendHead()
-}
-
-// HasResponded reports whether the response's marker is decided.
-func (w *MarkingWriter) HasResponded() bool { return w.hasBegun }
-
-// MarkInAdvance sets the marker that stands if nothing is written. It returns the attempt, if that
-// can still finish once its handler is known to have succeeded.
-func (w *MarkingWriter) MarkInAdvance() (unfinished *Attempt) {
-	marker := markerIncomplete
-	if w.slot.isRequired() {
-		marker += fmt.Sprintf("; database=%q", w.slot.request.database)
-	}
-	switch attempt := w.slot.current(); {
-	case w.slot.hasFailed():
-	case attempt == nil || attempt.isFinished:
-		marker, _ = w.slot.Finish(http.StatusOK)
-	default:
-		unfinished = attempt
-	}
-	w.Header().Set(JournalHeader, marker)
-	return unfinished
-}
-
-func (w *MarkingWriter) endWithoutResponse() {
-	switch {
-	case w.request.Context().Err() != nil:
+func (w *markingWriter) endWithoutResponse() {
+	if w.request.Context().Err() != nil {
 		w.fail()
-	case w.Late != nil:
-		w.Late.Await(w.request.Context())
-	default:
-		w.Mark(http.StatusOK)
+	} else {
+		w.mark(http.StatusOK)
 	}
 }
 
-func (w *MarkingWriter) fail() {
+func (w *markingWriter) fail() {
 	w.Header().Del("Content-Length")
 	w.WriteHeader(http.StatusInternalServerError)
 }
 
-// Mark finishes the attempt, unless the response has begun.
-func (w *MarkingWriter) Mark(status int) {
+// mark finishes the attempt, unless the response has begun.
+func (w *markingWriter) mark(status int) {
 	if w.hasBegun || status < http.StatusOK {
 		return
 	}
@@ -134,12 +99,12 @@ func (w *MarkingWriter) Mark(status int) {
 }
 
 // isUndecided reports whether the handler may have stopped between two steps.
-func (w *MarkingWriter) isUndecided(status int) bool {
+func (w *markingWriter) isUndecided(status int) bool {
 	failed, reason := w.slot.handler.ask(w.slot.journal.Log(), status)
 	if failed == Unknown {
 		w.slot.attempt.reporter.warn("hidden-panic")
 	}
-	if countsAsFailure(failed, w.slot.isRequired()) {
+	if countsAsFailure(failed) {
 		w.slot.Blame(reason)
 		return true
 	}
@@ -148,31 +113,28 @@ func (w *MarkingWriter) isUndecided(status int) bool {
 }
 
 // isElsewhere reports whether the marker says that this database cannot run the request.
-func (w *MarkingWriter) isElsewhere() bool {
+func (w *markingWriter) isElsewhere() bool {
 	word, _, _ := strings.Cut(w.Header().Get(JournalHeader), ";")
 	return word == markerWrongDatabase || word == markerMissing
 }
 
-func (w *MarkingWriter) WriteHeader(status int) {
-	w.Mark(status)
+func (w *markingWriter) WriteHeader(status int) {
+	w.mark(status)
 	if w.isElsewhere() {
 		status = http.StatusServiceUnavailable
 	}
 	w.ResponseWriter.WriteHeader(status)
-	if w.Late != nil {
-		w.Late.SendHead()
-	}
 }
 
-func (w *MarkingWriter) Write(data []byte) (int, error) {
-	w.Mark(http.StatusOK)
+func (w *markingWriter) Write(data []byte) (int, error) {
+	w.mark(http.StatusOK)
 	return w.ResponseWriter.Write(data)
 }
 
-func (w *MarkingWriter) Flush() {
-	w.Mark(http.StatusOK)
+func (w *markingWriter) Flush() {
+	w.mark(http.StatusOK)
 	_ = http.NewResponseController(w.ResponseWriter).Flush() // A failure shows in the next Write.
 }
 
 // Unwrap lets [http.ResponseController] set deadlines.
-func (w *MarkingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w *markingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -13,7 +13,6 @@ import (
 	"net/url"
 	"reflect"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 
@@ -22,15 +21,15 @@ import (
 
 // The names of gin's package, and of the functions that run its handlers.
 const (
-	GinPackage     = "github.com/gin-gonic/gin"
-	ginChainFrame  = GinPackage + ".(*Context).Next"
-	GinEngineFrame = GinPackage + ".(*Engine).handleHTTPRequest"
-	ginServerFrame = GinPackage + ".(*Engine).ServeHTTP"
+	ginPackage     = "github.com/gin-gonic/gin"
+	ginChainFrame  = ginPackage + ".(*Context).Next"
+	ginEngineFrame = ginPackage + ".(*Engine).handleHTTPRequest"
+	ginServerFrame = ginPackage + ".(*Engine).ServeHTTP"
 )
 
 const (
 	errUnexplainedSilence core.Doubt = "gin has sent an empty 200, as it also does after some " +
-		"panics; to tell them apart, use oncegin, or wrap the gin.Engine itself"
+		"panics, so the outcome is unknown; use oncegin, or wrap the gin.Engine itself"
 	errUnknownGin core.Doubt = "this version of gin does not show whether a 200 is the " +
 		"handler's own; use oncegin"
 )
@@ -43,52 +42,23 @@ type GinWriter interface {
 	WriteHeaderNow()
 }
 
-// GinAdapter is the handler of oncegin, which needs no correction.
+// GinAdapter is the handler of oncegin, which needs no guard.
 type GinAdapter interface{ AbortsGinChain() }
-
-// GinChainKey has the passage of a request through a generic adapter in a gin chain.
-type GinChainKey struct{}
-
-// MayBeInGinChain reports whether the request has met such an adapter, here or further out.
-func MayBeInGinChain(w http.ResponseWriter, r *http.Request) bool {
-	return HasGinChain(r) || IsInGinChain(w)
-}
-
-// HasGinChain reports whether the request has passed such an adapter.
-func HasGinChain(r *http.Request) bool { return r.Context().Value(GinChainKey{}) != nil }
-
-// IsInGinChain reports whether the caller is such an adapter, which goes on to call c.Next.
-func IsInGinChain(w http.ResponseWriter) bool {
-	_, isOfGin := w.(GinWriter)
-	return isOfGin && !endsGinChain(CurrentStack())
-}
 
 // endsGinChain reports whether the running gin handler is a wrapped one, which cannot call c.Next.
 func endsGinChain(stack CallStack) bool {
 	chain := slices.Index(stack, ginChainFrame)
-	return chain < 0 || slices.ContainsFunc(stack[:chain], func(name string) bool {
-		return strings.Contains(name, ".WrapH.") || strings.Contains(name, ".WrapF.")
-	})
+	return chain < 0 || stack[:chain].hasClosureOf("WrapH") || stack[:chain].hasClosureOf("WrapF")
 }
 
-// IsAfterGinChain reports whether gin is responding for handlers that have written nothing.
-func (s CallStack) IsAfterGinChain() bool {
-	return s.innermost(ginChainFrame, GinEngineFrame) == GinEngineFrame
+// isAfterGinChain reports whether gin is responding for handlers that have written nothing.
+func (s CallStack) isAfterGinChain() bool {
+	return s.innermost(ginChainFrame, ginEngineFrame) == ginEngineFrame
 }
 
 // lacksGinEngineFrame reports whether gin is running, but has renamed that private function.
 func (s CallStack) lacksGinEngineFrame() bool {
-	return s.Has(ginServerFrame) && !s.Has(GinEngineFrame)
-}
-
-func failureAfterGinChain(h *core.HandlerState, status int) error {
-	switch {
-	case status == http.StatusOK && !h.IsObserved.Load():
-		return ginContextIn(h).ExplainSilence()
-	case status != http.StatusOK && h.IsLate.Load():
-		return errRespondedLate
-	}
-	return nil
+	return s.Has(ginServerFrame) && !s.Has(ginEngineFrame)
 }
 
 // WasBypassed reports whether a gin handler or an outer middleware has responded past our writer.
@@ -97,83 +67,70 @@ func WasBypassed(w http.ResponseWriter) bool {
 	return isOfGin && own.Written()
 }
 
-// GinContext is a request's *gin.Context. It is nil if that is out of reach.
-type GinContext struct {
-	pointer reflect.Value
-	// earlier counts the errors that precede our handler.
-	earlier int
-}
-
-// GinContextAt returns a context whose chain has reached our handler.
-func GinContextAt(pointer reflect.Value) *GinContext {
-	c := &GinContext{pointer: pointer}
-	c.earlier = c.field("Errors").Len()
-	return c
-}
+// ginContext is a request's *gin.Context. It is nil if that is out of reach.
+type ginContext struct{ pointer reflect.Value }
 
 // ginContextIn may be used only while gin is writing, because it reuses its contexts.
-func ginContextIn(h *core.HandlerState) *GinContext {
-	c, _ := h.Framework.Load().(*GinContext)
+func ginContextIn(h *core.HandlerState) *ginContext {
+	c, _ := h.Framework.Load().(*ginContext)
 	return c
 }
 
-func (c *GinContext) field(name string) reflect.Value { return c.pointer.Elem().FieldByName(name) }
+func (c *ginContext) field(name string) reflect.Value { return c.pointer.Elem().FieldByName(name) }
 
 // ginContextKey is gin.ContextKey, under which a context returns itself.
 const ginContextKey = "_gin-gonic/gin/contextkey"
 
 // ginRequestIn returns the request of the gin context from which ctx derives, or nil.
 func ginRequestIn(ctx context.Context) *http.Request {
-	c := GinContext{pointer: reflect.ValueOf(ctx.Value(ginContextKey))}
-	if c.pointer.Kind() != reflect.Pointer || c.pointer.Type().Elem().PkgPath() != GinPackage {
+	c := ginContext{pointer: reflect.ValueOf(ctx.Value(ginContextKey))}
+	if c.pointer.Kind() != reflect.Pointer || c.pointer.Type().Elem().PkgPath() != ginPackage {
 		return nil
 	}
 	return c.field("Request").Interface().(*http.Request)
 }
 
-// ExplainSilence returns nil if handlers that have written nothing have succeeded.
-func (c *GinContext) ExplainSilence() error {
+// explainSilence returns nil if handlers that have written nothing have succeeded.
+func (c *ginContext) explainSilence() error {
 	if c == nil {
 		return errUnexplainedSilence
 	}
-	if list := c.field("Errors"); list.Len() > c.earlier {
+	if list := c.field("Errors"); list.Len() > 0 {
 		return list.Index(list.Len() - 1).Interface().(error)
 	}
 	return nil
 }
 
-// HidesPanic recognizes what gin.Recovery leaves behind when it does not respond.
-func (c *GinContext) HidesPanic() bool {
+// hidesPanic recognizes what gin.Recovery leaves behind when it does not respond.
+func (c *ginContext) hidesPanic() bool {
 	if c == nil || !c.pointer.Interface().(interface{ IsAborted() bool }).IsAborted() {
 		return false
 	}
-	err := c.ExplainSilence()
+	err := c.explainSilence()
 	isReset := errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
 		errors.Is(err, http.ErrAbortHandler)
 	return isReset && c.field("Writer").Interface().(GinWriter).Status() < http.StatusBadRequest
 }
 
 // Watch runs gin's handlers, and lets the request's writers consult this context.
-func (c *GinContext) Watch(ctx context.Context, handle func()) {
+func (c *ginContext) Watch(ctx context.Context, handle func()) {
 	for _, state := range core.HandlerStates(ctx) {
-		if c != nil {
-			state.Framework.CompareAndSwap(nil, c)
-		}
+		state.Framework.CompareAndSwap(nil, c)
 	}
 	handle()
-	if c.HidesPanic() {
+	if c.hidesPanic() {
 		_ = core.Observe(ctx, func() error { return core.ErrPanicked })
 	}
 }
 
-// AsGinEngine returns the handler's value, and whether it is a *gin.Engine.
-func AsGinEngine(handler http.Handler) (reflect.Value, bool) {
+// asGinEngine returns the handler's value, and whether it is a *gin.Engine.
+func asGinEngine(handler http.Handler) (reflect.Value, bool) {
 	engine := reflect.ValueOf(handler)
-	return engine, engine.Kind() == reflect.Pointer && engine.Type().Elem().PkgPath() == GinPackage
+	return engine, engine.Kind() == reflect.Pointer && engine.Type().Elem().PkgPath() == ginPackage
 }
 
-// EmbeddedWriter returns the field through which a writer leads to another, if it has one.
-func EmbeddedWriter(writer reflect.Value) reflect.Value {
+// embeddedWriter returns the field through which a writer leads to another, if it has one.
+func embeddedWriter(writer reflect.Value) reflect.Value {
 	if writer.Kind() != reflect.Struct {
 		return reflect.Value{}
 	}
@@ -194,7 +151,7 @@ var entrances sync.Map
 
 // WatchGinEngine finds contexts from outside an engine. It returns any other handler unchanged.
 func WatchGinEngine(next http.Handler) http.Handler {
-	engine, isEngine := AsGinEngine(next)
+	engine, isEngine := asGinEngine(next)
 	if !isEngine {
 		return next
 	}
@@ -214,7 +171,7 @@ func WatchGinEngine(next http.Handler) http.Handler {
 func addEntrance(engine reflect.Value) {
 	handleContext := engine.MethodByName("HandleContext")
 	enter := reflect.MakeFunc(handleContext.Type(), func(in []reflect.Value) []reflect.Value {
-		c := &GinContext{pointer: in[0]}
+		c := &ginContext{pointer: in[0]}
 		sent := c.field("Request").Interface().(*http.Request)
 		r, isOurs := sent.Context().Value(entranceKey{}).(*http.Request)
 		if !isOurs {
@@ -268,19 +225,19 @@ func (w *statusWatcher) Unwrap() http.ResponseWriter { return w.wholeGinWriter }
 
 // watchStatuses passes on each status that the handlers set from now on. It leaves the writers of
 // other middleware on top, because that may assert their types.
-func (c *GinContext) watchStatuses(notify func(status int)) {
+func (c *ginContext) watchStatuses(notify func(status int)) {
 	place := c.field("Writer")
 	for place.Kind() == reflect.Interface && place.CanSet() && !place.IsNil() {
 		writer := reflect.Indirect(place.Elem())
 		own, isWhole := place.Interface().(wholeGinWriter)
-		if isWhole && writer.Type().PkgPath() == GinPackage {
+		if isWhole && writer.Type().PkgPath() == ginPackage {
 			watcher := reflect.ValueOf(&statusWatcher{own, notify})
 			if watcher.Type().AssignableTo(place.Type()) {
 				place.Set(watcher)
 			}
 			return
 		}
-		place = EmbeddedWriter(writer)
+		place = embeddedWriter(writer)
 	}
 }
 
@@ -289,12 +246,12 @@ func (c *GinContext) watchStatuses(notify func(status int)) {
 func WatchGinStatuses(
 	log *slog.Logger, h *core.HandlerState, stack CallStack, notify func(status int),
 ) (checksWrites bool) {
-	if !stack.Has(GinEngineFrame) || stack.IsAfterGinChain() {
+	if !stack.Has(ginEngineFrame) || stack.isAfterGinChain() {
 		return false
 	}
 	if c := ginContextIn(h); c != nil {
 		c.watchStatuses(notify)
-	} else if stack.innermost(GinEngineFrame, protectedFrame) == GinEngineFrame {
+	} else if stack.innermost(ginEngineFrame, protectedFrame) == ginEngineFrame {
 		core.WarnOnce(log, hiddenGinAdvice)
 		return true
 	}

@@ -5,7 +5,6 @@ package hosts
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"net/http"
 	"reflect"
 	"regexp"
@@ -50,8 +49,6 @@ func (All) Failed(handler *core.HandlerState, status int) (core.Answer, error) {
 	return answer(reason != nil), reason
 }
 
-var errRespondedLate = errors.New("the handler has left its response to the framework")
-
 // failure returns the reason why a response that begins with this stack leaves the outcome unknown.
 func failure(h *core.HandlerState, status int, stack CallStack) error {
 	if h.HasPanicked.Load() || stack.IsPanicking() {
@@ -63,13 +60,12 @@ func failure(h *core.HandlerState, status int, stack CallStack) error {
 	case status >= http.StatusBadRequest && status < http.StatusInternalServerError:
 	case err != nil:
 		reason = *err
-	case stack.Has(GinEngineFrame) && ginContextIn(h).HidesPanic():
+	case stack.Has(ginEngineFrame) && ginContextIn(h).hidesPanic():
 		reason = core.ErrPanicked
-	case stack.IsAfterGinChain():
-		reason = failureAfterGinChain(h, status)
-	case h.IsLate.Load():
-		reason = errRespondedLate
-	case status == http.StatusOK && !h.IsObserved.Load() && stack.lacksGinEngineFrame():
+	case status != http.StatusOK || h.IsObserved.Load():
+	case stack.isAfterGinChain():
+		reason = ginContextIn(h).explainSilence()
+	case stack.lacksGinEngineFrame():
 		reason = errUnknownGin
 	}
 	if reason == nil && !showsPanics() {

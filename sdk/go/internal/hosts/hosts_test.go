@@ -49,10 +49,10 @@ func TestEvery503IsDoubtfulIfTimeoutHandlerIsHidden(t *testing.T) {
 }
 
 func TestA200IsDoubtfulIfGinRenamesItsEngine(t *testing.T) {
-	known := CallStack{ginChainFrame, GinEngineFrame, ginServerFrame}
+	known := CallStack{ginChainFrame, ginEngineFrame, ginServerFrame}
 	expect(t, failure(&core.HandlerState{}, http.StatusOK, known), nil)
 
-	renamed := CallStack{GinPackage + ".(*Engine).dispatch", ginServerFrame}
+	renamed := CallStack{ginPackage + ".(*Engine).dispatch", ginServerFrame}
 	expect(t, failure(&core.HandlerState{}, http.StatusOK, renamed), errUnknownGin)
 	expect(t, failure(&core.HandlerState{}, http.StatusCreated, renamed), nil)
 }
@@ -96,18 +96,4 @@ func TestStrayWriteIsUnknownIfGoroutinesHaveNoNumber(t *testing.T) {
 	expect(t, other, core.Unknown)
 	expect(t, strings.Contains(log.String(), "this version of Go"), true)
 	expect(t, All{}.RunGuardedWork(func() {}), core.No)
-}
-
-func TestAdapterIsUnknownIfEchoRenamesIt(t *testing.T) {
-	const known = echoModule + "/v5"
-	const future = echoModule + "/v6"
-	for stack, want := range map[[2]string]core.Answer{
-		{"main.routes", "main.main"}:                              core.No,
-		{known + ".WrapHandler.func1", known + echoServer}:        core.No,
-		{"main.main.WrapMiddleware.func1.1", known + echoServer}:  core.Yes,
-		{known + ".(*adapter).serve", known + echoServer}:         core.Unknown,
-		{future + ".WrapMiddleware.func1.1", future + echoServer}: core.Unknown,
-	} {
-		expect(t, CallStack(stack[:]).InEchoAdapter(), want)
-	}
 }
