@@ -62,16 +62,21 @@ def test_async_timeout_leaves_the_outcome_unknown(start_host, settings, path):
     assert host.timeout(has_layer=True) == LEFT_UNKNOWN
 
 
-def test_transaction_around_the_filter_and_a_late_failure_are_logged(start_host, tmp_path, key):
+def test_transaction_around_the_filter_is_refused_before_the_handler(start_host, key):
+    host = start_host(spring("--style=late-failure", "--outer-transaction=on"))
+    host.start()
+    assert [host.pay(key).status_code for _ in range(2)] == [500, 500]
+    assert host.provider.effects[key] == 0
+
+
+def test_late_failure_is_logged(start_host, tmp_path, key):
     log = tmp_path / "log"
     with log.open("w") as output:
-        host = start_host(spring("--style=late-failure", "--outer-transaction=on"), stdout=output)
+        host = start_host(spring("--style=late-failure"), stdout=output)
         host.start()
-        for sent in (key, f"{key}-2"):
-            with suppress(httpx.TransportError):  # The container aborts the response.
-                host.pay(sent)
-    wait_for(lambda: f"the key {key}-2 failed after its outcome was reported" in log.read_text())
-    assert log.read_text().count("IdempotencyFilter runs inside a transaction") == 1
+        with suppress(httpx.TransportError):  # The container aborts the response.
+            host.pay(key)
+    wait_for(lambda: f"the key {key} failed after its outcome was reported" in log.read_text())
 
 
 def test_lazy_hibernate_list_in_a_result_credits_once(databases: Servers) -> None:
@@ -79,7 +84,8 @@ def test_lazy_hibernate_list_in_a_result_credits_once(databases: Servers) -> Non
     command = ["java", f"@{ARGUMENTS.with_name('arguments-credits')}", f"jdbc:{url}"]
     output = subprocess.check_output(command, text=True, timeout=TIMEOUT)
     assert re.findall("^credits: (.*)", output, re.MULTILINE) == ["1"]
-    assert re.findall("^delivery: (.*)", output, re.MULTILINE) == ["NotReplayable"] * 3
+    deliveries = re.findall("^delivery: (.*)", output, re.MULTILINE)
+    assert deliveries == ["Serialization", "Indeterminate", "Indeterminate"]
 
 
 def test_or_timeout_needs_the_line_of_policy(start_host):

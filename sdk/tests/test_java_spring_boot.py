@@ -346,8 +346,9 @@ def test_unsaved_changes_are_refused_on_replay_too(order):
     assert "changed outside a step" in order.attempt("/trials/unsaved")["message"]
 
 
-def test_an_after_commit_listener_runs_with_a_warning(order):
-    assert order.attempt("/trials/listener")["warnings"] == ["after-commit"]
+def test_an_after_commit_listener_runs_once(order):
+    for _ in range(2):
+        assert order.verdict("/trials/listener") == (200, "complete")
     assert order.effects() == (0, 1, 0)
 
 

@@ -1,11 +1,14 @@
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assumptions.assumeFalse;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
-import java.io.ByteArrayOutputStream;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.net.InetSocketAddress;
 import java.net.SocketTimeoutException;
 import java.sql.Connection;
 import java.sql.SQLException;
@@ -20,15 +23,12 @@ import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicInteger;
-import java.util.logging.Logger;
-import java.util.logging.SimpleFormatter;
-import java.util.logging.StreamHandler;
-import java.util.regex.Pattern;
 import oncegate.Attempt;
 import oncegate.FinalException;
 import oncegate.Journal;
 import oncegate.JournalException;
 import oncegate.OncegateClient;
+import oncegate.OncegateException;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -37,8 +37,8 @@ import org.springframework.dao.DuplicateKeyException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.SingleConnectionDataSource;
-import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 import org.springframework.transaction.IllegalTransactionStateException;
+import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 
@@ -76,41 +76,58 @@ final class DatabaseTest {
   }
 
   @Test
-  void aTransactionAroundRunIsWarnedOfOnceForEachOperation() {
-    var log = new ByteArrayOutputStream();
-    var handler = new StreamHandler(log, new SimpleFormatter());
-    Logger logger = Logger.getLogger("oncegate");
-    logger.addHandler(handler);
+  void aRunIsRefusedInsideATransactionThatCouldLoseItsWrites() throws Exception {
+    HttpServer cluster = replayingCluster();
+    String endpoint = "http://127.0.0.1:" + cluster.getAddress().getPort();
+    try (var client = OncegateClient.builder(List.of(endpoint), "dev").build()) {
+      var payouts = client.operation("payouts", int.class);
+      Runnable pay = () -> payouts.run(id, 1, grant -> 0);
+      var error = assertThrows(OncegateException.class,
+          () -> db.transactionTemplate.executeWithoutResult(status -> pay.run()));
+      assertTrue(error.getMessage().contains("outsideTransaction"), error.getMessage());
+      assertEquals(0, runs.get());
 
-    OncegateClient client = OncegateClient.inMemory();
-    var reading = new TransactionTemplate(db.manager);
-    reading.setReadOnly(true);
-    for (String name : List.of("payouts", "payouts", "refunds")) {
-      var inside = client.operation(name, int.class);
-      int paid = db.transactionTemplate.execute(status -> inside.run(name, 1, grant -> 7));
-      assertEquals(7, paid);
+      var reading = new TransactionTemplate(db.manager);
+      reading.setReadOnly(true);
+      reading.executeWithoutResult(status -> pay.run());
+      db.transactionTemplate.executeWithoutResult(status -> {
+        payouts.outsideTransaction().run(id, 1, grant -> 0);
+        OncegateClient.inMemory().operation("payouts", int.class).run(id, 1, grant -> 0);
+        afterCommit(pay);
+      });
+      assertEquals(3, runs.get());
+    } finally {
+      cluster.stop(0);
     }
-    reading.execute(status -> client.operation("reads", int.class).run("read", 1, grant -> 7));
-    client.operation("commits", int.class)
-        .run("own", 1, grant -> db.transactionTemplate.execute(status -> 7));
+  }
 
-    logger.removeHandler(handler);
-    handler.close();
-    Pattern warning = Pattern.compile("operation (\\w+) runs inside");
-    var warnings = warning.matcher(log.toString()).results();
-    assertEquals(List.of("payouts", "refunds"), warnings.map(it -> it.group(1)).toList());
+  /** It counts each claim as a run, and replays the result 7. */
+  private HttpServer replayingCluster() throws IOException {
+    byte[] replay = """
+        {"state": "completed", "response": {"status": 200, "body_base64": "Nw=="}}""".getBytes();
+    HttpServer cluster = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+    cluster.createContext("/", claim -> {
+      runs.incrementAndGet();
+      claim.getResponseHeaders().set("Content-Type", "application/json");
+      claim.sendResponseHeaders(200, replay.length);
+      claim.getResponseBody().write(replay);
+      claim.close();
+    });
+    cluster.start();
+    return cluster;
   }
 
   @Test
-  void aConstraintIsSpringsExceptionInEveryAttempt() {
+  void aConstraintIsFinalInEveryAttempt() {
     db = new Database.Spring(1);
     db.jdbc.execute("CREATE TABLE seats (seat int UNIQUE)");
     Journal journal = db.journal().idleTimeout(IDLE);
     for (int round = 0; round < 2; round++) {
       Attempt attempt = journal.beginHeader(header).finalOn(DuplicateKeyException.class);
-      var error = assertThrows(DuplicateKeyException.class, () -> attempt.transaction(
+      var error = assertThrows(FinalException.class, () -> attempt.transaction(
           "save", int.class, it -> save(it) + db.jdbc.update("INSERT INTO seats VALUES (1), (1)")));
-      assertTrue(((SQLException) error.getMostSpecificCause()).getSQLState().startsWith("23"));
+      assertEquals("DuplicateKeyException", error.type());
+      assertFalse(journal.errors(id).get("save").contains("seat"));
       assertEquals(Optional.of("complete"), attempt.finish(409));
     }
     assertEquals(List.of(1, 0, 1), List.of(runs.get(), rows(), journal.errors(id).size()));
@@ -167,118 +184,67 @@ final class DatabaseTest {
     db.jdbc.execute("CREATE TABLE rooms (room int UNIQUE " + timing + ")");
     Attempt attempt = db.journal().beginHeader(header)
         .finalOn(SQLException.class, it -> it.getSQLState().startsWith("23"));
-    var error = assertThrows(SQLException.class, () -> attempt.transaction("save", int.class,
+    assertThrows(FinalException.class, () -> attempt.transaction("save", int.class,
         it -> it.createStatement().executeUpdate("INSERT INTO rooms VALUES (1), (1)")));
-    assertEquals(IS_MYSQL ? "23000" : "23505", error.getSQLState());
     assertEquals(Optional.of("complete"), attempt.finish(201));
   }
 
   @Test
-  void anUnknownHolderWarnsAndLetsARollbackBlock() {
-    db = new Database.Template(2);
-    var log = new ByteArrayOutputStream();
-    var handler = new StreamHandler(log, new SimpleFormatter());
-    Logger logger = Logger.getLogger("oncegate");
-    logger.addHandler(handler);
-
-    Journal journal = db.journal().idleTimeout(IDLE);
-    Attempt first = journal.beginHeader(header);
-    var source = Database.pool(1);
-    TransactionSynchronizationManager.bindResource(source, "a holder of another class");
-    try {
-      db.transactionTemplate.executeWithoutResult(status -> {
-        first.transaction("save", int.class, connection -> 0);
-        status.setRollbackOnly();
-      });
-    } finally {
-      TransactionSynchronizationManager.unbindResource(source);
-      logger.removeHandler(handler);
-      handler.flush();
-    }
-
-    assertTrue(log.toString().contains("this version of Spring"));
-    assertThrows(JournalException.Blocked.class,
-        () -> journal.beginHeader(header).transaction("save", int.class, connection -> 0));
-  }
-
-  @Test
-  void anAdapterRefusesATransactionAroundAStep() {
-    db = new Database.Spring(1);
-    for (String given : new String[] {header, null}) {
-      Attempt attempt = db.journal().beginHeader(given);
-      assertFails("@Transactional", () -> db.transactionTemplate.execute(
-          status -> attempt.call("charge", int.class, key -> runs.incrementAndGet())));
+  void aTransactionAroundAStepIsRefusedWithOrWithoutAnAdapter() {
+    for (Journal journal : List.of(db.journal(), new Database.Spring(1).journal())) {
+      for (String given : new String[] {header, null}) {
+        Attempt attempt = journal.beginHeader(given);
+        assertFails("@Transactional", () -> db.transactionTemplate.execute(
+            status -> attempt.call("charge", int.class, key -> runs.incrementAndGet())));
+      }
     }
     assertEquals(0, runs.get());
   }
 
   @Test
-  void anEnclosedStepSeesItsTransactionAndIsRecordedAfterTheCommit() {
-    db = new Database.Template(2);
-    Journal journal = new Journal(new TransactionAwareDataSourceProxy(db.dataSource));
-    Attempt attempt = journal.beginHeader(header);
-    db.transactionTemplate.execute(status -> {
-      db.insert(null, id, "outer");
-      assertEquals(2, attempt.transaction("save", int.class, it -> rows() + save(it)));
-      assertEquals(Optional.empty(), journal.inspect(id).orElseThrow().steps().get(0).result());
-      return null;
-    });
-    assertEquals(Optional.of("complete"), attempt.finish(201));
-    assertEquals(2, journal.beginHeader(header).transaction("save", int.class, it -> 0));
+  void workThatCatchesAnErrorWhichDoomsItsTransactionFails() {
+    assumeFalse(IS_MYSQL, "applies only to PostgreSQL");
+    Attempt attempt = db.journal().idleTimeout(IDLE).beginHeader(header);
+    assertThrows(JournalException.class,
+        () -> attempt.transaction("save", int.class, it -> save(it) + swallowAnError()));
+    assertEquals(List.of(1, 0), List.of(runs.get(), rows()));
+  }
+
+  @Test
+  void aStepHasNoResultUntilItsHooksHaveRun() throws Exception {
+    db = new Database.Spring(2);
+    Journal journal = db.journal().idleTimeout(IDLE);
+    for (boolean hasCalls : new boolean[] {false, true}) {
+      String request = header.replace(id, id + hasCalls) + "; report";
+      Attempt attempt = journal.beginHeader(request);
+      List<Optional<String>> meanwhile = new ArrayList<>();
+      (hasCalls ? attempt.withCalls() : attempt).transaction("save", int.class, it -> {
+        afterCommit(
+            () -> meanwhile.add(journal.inspect(request).orElseThrow().steps().get(0).result()));
+        return save(it);
+      });
+      assertEquals(List.of(Optional.empty()), meanwhile);
+      assertEquals(1, reportOf(attempt.finish(500).orElseThrow()).get("finished").asInt());
+      assertEquals(rows(), journal.beginHeader(request).transaction("save", int.class, this::save));
+    }
     assertEquals(2, rows());
   }
 
   @Test
-  void aRollbackAroundAStepBlocksUnlessTheRequestIsDeclined() {
-    Journal journal = new Database().journal();
-    for (int answer : new int[] {201, 402, 409, 500}) {
-      String request = header.replace(id, id + answer);
-      Attempt attempt = journal.beginHeader(request);
-      db.transactionTemplate.execute(status -> {
-        status.setRollbackOnly();
-        attempt.transaction("save", int.class, this::save);
-        return attempt.call("charge", String.class, key -> key);
+  void aStepWhoseHookWasCutShortBlocks() throws Exception {
+    Journal journal = db.journal().idleTimeout(IDLE);
+    Attempt first = journal.beginHeader(header + "; report").finalOn(ArithmeticException.class);
+    assertThrows(ArithmeticException.class, () -> first.transaction("save", int.class, it -> {
+      afterCommit(() -> {
+        throw new ArithmeticException();
       });
-      assertEquals(answer == 402 ? Optional.of("complete") : BLOCKED, attempt.finish(answer));
-      assertThrows(JournalException.Blocked.class,
-          () -> journal.beginHeader(request).transaction("save", int.class, this::save));
-    }
-    assertEquals(0, rows());
-  }
-
-  @Test
-  void aSilentRollbackAroundAStepBlocks() {
-    assumeFalse(IS_MYSQL, "applies only to PostgreSQL");
-    Attempt attempt = new Database().journal().beginHeader(header);
-    db.transactionTemplate.execute(status -> {
-      attempt.transaction("save", int.class, this::save);
-      return swallowAnError();
-    });
-    assertEquals(List.of(BLOCKED, 0), List.of(attempt.finish(201), rows()));
-  }
-
-  @Test
-  void aRollbackWithoutWritesKeepsTheStep() {
-    assumeFalse(IS_MYSQL, "applies only to PostgreSQL");
-    Journal journal = new Database().journal();
-    db.transactionTemplate.execute(status -> {
-      status.setRollbackOnly();
-      return journal.beginHeader(header).transaction("read", int.class, it -> rows());
-    });
-    assertEquals(0, journal.beginHeader(header).transaction("read", int.class, it -> 1));
-  }
-
-  @Test
-  void workMayCatchItsTemplatesErrors() {
-    db = new Database.Template(2);
-    Attempt attempt = db.journal().idleTimeout(IDLE).beginHeader(header);
-    attempt.transaction("first", int.class, it -> swallowAnError() + save(it));
-    attempt.transaction("last", int.class, it -> save(it) + swallowAnError());
-    attempt.transaction("inner", int.class, it -> save(it) + db.transactionTemplate.execute(own -> {
-      own.setRollbackOnly();
       return save(it);
     }));
-    assertEquals(List.of(Optional.of("complete"), 3), List.of(attempt.finish(201), rows()));
+    assertEquals("open", reportOf(first.finish(500).orElseThrow()).at("/steps/0/state").asText());
+
+    Attempt resent = journal.beginHeader(header);
+    assertFails("blocked", () -> resent.transaction("save", int.class, this::save));
+    assertEquals(List.of(BLOCKED, 1), List.of(resent.finish(201), rows()));
   }
 
   @Test
@@ -356,24 +322,6 @@ final class DatabaseTest {
   }
 
   @Test
-  void anEnclosedStepIsReportedAsOpenUntilItsTransactionCommits() throws Exception {
-    Journal journal = new Database().journal();
-    String decision = "";
-    for (int commits : new int[] {0, 1}) {
-      Attempt attempt = journal.beginHeader(header + "; report" + decision);
-      db.transactionTemplate.execute(status -> {
-        if (commits == 0) {
-          status.setRollbackOnly();
-        }
-        return attempt.transaction("save", int.class, this::save);
-      });
-      JsonNode report = reportOf(attempt.finish(500).orElseThrow());
-      assertEquals(List.of(commits, commits), List.of(report.get("finished").asInt(), rows()));
-      decision = decide("again", report);
-    }
-  }
-
-  @Test
   void anOperatorsResultMustHaveTheStepsType() throws Exception {
     Attempt first = db.journal().beginHeader(header + "; report");
     assertThrows(NumberFormatException.class,
@@ -417,15 +365,14 @@ final class DatabaseTest {
   }
 
   @Test
-  void aHandWrittenAdapterOnlyWarnsOfASeparateTransaction() throws Exception {
+  void aHandWrittenAdapterRefusesASeparateTransaction() {
     db = new Database.Spring(2);
     var separate = new TransactionTemplate(db.transactionTemplate.getTransactionManager());
     separate.setPropagationBehavior(TransactionTemplate.PROPAGATION_REQUIRES_NEW);
-    Attempt attempt = db.journal().idleTimeout(IDLE).beginHeader(header + "; verify");
-    attempt.transaction("save", int.class, connection -> separate.execute(status -> save(null)));
-    String marker = attempt.finish(404).orElseThrow();
-    assertTrue(marker.startsWith("complete; effects"), marker);
-    assertEquals("requires-new", reportOf(marker).at("/warnings/0").asText());
+    Attempt attempt = db.journal().idleTimeout(IDLE).beginHeader(header);
+    assertFails("REQUIRES_NEW",
+        () -> attempt.transaction("save", int.class, it -> separate.execute(status -> save(null))));
+    assertEquals(0, rows());
   }
 
   @Test
@@ -632,6 +579,15 @@ final class DatabaseTest {
   private int save(Connection connection) {
     db.insert(connection, id, "step");
     return runs.incrementAndGet();
+  }
+
+  private static void afterCommit(Runnable hook) {
+    TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+      @Override
+      public void afterCommit() {
+        hook.run();
+      }
+    });
   }
 
   private int swallowAnError() {

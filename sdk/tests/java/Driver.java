@@ -18,6 +18,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.locks.LockSupport;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
@@ -45,10 +46,16 @@ public final class Driver {
       JournalApplication.serve();
       return;
     }
-    client = connect(read());
+    JsonNode settings = read();
+    OncegateClient open = connect(settings);
+    client = open;
     JsonNode command = read();
     for (; command.has("operation"); command = read()) {
       boolean isDetailed = command.path("detailed").asBoolean();
+      if (command.path("closed").asBoolean()) {
+        client = connect(settings);
+        client.close();
+      }
       try {
         emit(command.has("items")
             ? runBatch(command).stream().map(it -> describe(it, isDetailed)).toList()
@@ -56,6 +63,7 @@ public final class Driver {
       } catch (Exception error) {
         emit(describe(new ItemResult<>(null, error), isDetailed));
       }
+      client = open;
     }
     Application.serve(client, command.path("root_path").asText());
   }
@@ -77,6 +85,8 @@ public final class Driver {
       throw new IOException("failed");
     } else if (action.asText().equals("nothing sent")) {
       throw new NothingSentException("refused");
+    } else if (action.asText().equals("unrecordable")) {
+      return Map.of("id", 1, "items", List.of(Map.of("charge", new CompletableFuture<>())));
     } else if (action.has("final")) {
       JsonNode error = action.get("final");
       String message = error.get("message").asText();

@@ -22,6 +22,7 @@ import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import oncegate.Attempt;
+import oncegate.FinalException;
 import oncegate.IdempotencyFilter;
 import oncegate.Journal;
 import oncegate.JournalFilter;
@@ -40,11 +41,8 @@ final class JournalApplication extends HttpServlet {
   private static Database database;
 
   private static final class Declined extends IOException {
-    private final String code;
-
     Declined(JsonNode response) {
-      super("declined");
-      code = response.path("code").asText();
+      super("declined: " + response.path("code").asText());
     }
   }
 
@@ -161,8 +159,8 @@ final class JournalApplication extends HttpServlet {
         try {
           results.put(name, performWithRetry(step, name));
         } catch (Exception error) {
-          if (step.has("undo") && error instanceof Declined declined) {
-            results.put(name, Map.of("declined", declined.code));
+          if (step.has("undo") && (error instanceof Declined || error instanceof FinalException)) {
+            results.put(name, Map.of("declined", true));
             return inOrder(step.get("undo"));
           }
           if (!catches && !step.path("catch").asBoolean()) {

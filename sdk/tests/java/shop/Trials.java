@@ -7,6 +7,7 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import oncegate.Attempt;
+import oncegate.FinalException;
 import oncegate.Journal;
 import org.springframework.dao.DuplicateKeyException;
 import org.springframework.http.ResponseEntity;
@@ -160,7 +161,7 @@ class Trials {
     charge(attempt);
     try {
       return save(attempt.finalOn(DuplicateKeyException.class), () -> services.takeSeatTwice(id));
-    } catch (DuplicateKeyException seatTaken) {
+    } catch (FinalException seatTaken) {
       return attempt.call("refund", String.class, key -> "refunded");
     }
   }

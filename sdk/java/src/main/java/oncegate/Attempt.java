@@ -8,11 +8,11 @@ import java.util.function.Predicate;
 import java.util.function.UnaryOperator;
 import oncegate.internal.core.Ambient;
 import oncegate.internal.core.AttemptSlot;
+import oncegate.internal.core.FinalRules.Rule;
 import oncegate.internal.core.Isolation;
 import oncegate.internal.core.Recorder;
 import oncegate.internal.core.StepOptions;
 import oncegate.internal.core.View;
-import oncegate.internal.legacy.CopyRules;
 
 /**
  * One execution of a request. Each step runs on its calling thread and returns its recorded result;
@@ -79,9 +79,9 @@ public final class Attempt {
   }
 
   /**
-   * Returns a view of the attempt whose steps record exceptions of this class, as they do any
-   * {@link FinalException}. Every attempt then throws a copy, which the handler may catch to run
-   * further steps and finish. Name only exceptions that prove that the step has had no effect.
+   * Returns a view of the attempt whose steps turn exceptions of this class into a {@link
+   * FinalException}, which has only the simple name of their class. The handler may catch that to
+   * run further steps. Name only exceptions that prove that the step has had no effect.
    */
   public Attempt finalOn(Class<? extends Exception> type) {
     return finalOn(type, error -> true);
@@ -91,7 +91,7 @@ public final class Attempt {
   public <X extends Exception> Attempt finalOn(Class<X> type, Predicate<? super X> isFinal) {
     Objects.requireNonNull(type, "type");
     Objects.requireNonNull(isFinal, "isFinal");
-    return with(view.options.withRules(CopyRules.add(view.options.rules(), type, isFinal)));
+    return with(view.options.withRules(view.options.rules().with(new Rule<>(type, isFinal))));
   }
 
   /**

@@ -36,12 +36,13 @@ final class Batch<T> {
       List<Item<P>> items, Function<Item<P>, Job<T>> jobs, ItemWork<P, T> work) {
     Thread hook = new Thread(this::shutDown, "oncegate-shutdown");
     unlessShuttingDown(() -> Runtime.getRuntime().addShutdownHook(hook));
-    // The items are claimed together, so closing the client also waits for those yet to start.
-    InFlight.Entry running = protocol.inFlight().begin();
+    // The items are claimed together, so closing the client also waits for their release.
+    InFlight.Entry running = protocol.inFlight().beginBatch();
     try {
       List<Callable<CompletableFuture<Outcome<T>>>> starts = new ArrayList<>();
       for (Item<P> item : items) {
         try {
+          protocol.inFlight().checkOpen();
           Job<T> job = jobs.apply(item);
           prefetch(job.claim());
           starts.add(() -> job.start(grant -> work.run(grant, item.payload())));

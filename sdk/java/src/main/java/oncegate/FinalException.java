@@ -50,7 +50,7 @@ public final class FinalException extends RuntimeException {
   }
 
   static FinalException of(Throwable error) {
-    return new FinalException(error.getClass().getSimpleName(), error.getMessage(), null);
+    return of(FinalError.naming(error), false);
   }
 
   /** Returns the error in a stored body, or null if the body is a result. */

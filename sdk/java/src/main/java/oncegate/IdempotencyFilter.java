@@ -137,16 +137,18 @@ public final class IdempotencyFilter implements Filter {
   private void protect(BufferedRequest request, HttpServletResponse response, FilterChain chain)
       throws IOException, ServletException {
     Claim claim = claim(request);
-    InFlight.Entry running = claim.holdClient();
+    InFlight.Entry running = null;
     Claimed claimed = null;
     try {
-      claimed = claim.begin();
+      running = claim.holdClient();
+      claimed = checkPlace(claim.begin());
     } catch (Unavailable error) {
       Execution.failure(error, 503, "shard-unavailable", "no").send(response);
       return;
     } finally {
-      if (claimed == null || claimed.lease() == null) {
+      if (running != null && (claimed == null || claimed.lease() == null)) {
         running.end(); // There is no outcome to report.
+        running.leave();
       }
     }
     Headers added = Headers.of(claimed.body().path("headers"));
@@ -155,9 +157,9 @@ public final class IdempotencyFilter implements Filter {
       request.setHeaders(new Headers(Map.of(Header.NAME, journal)));
     }
     if (claimed.lease() != null) {
-      warnInTransaction();
       Execution execution = new Execution(claimed.lease(), request, response, running);
       request.setAttribute(EXECUTION, execution);
+      request.setAttribute(InFlight.ATTRIBUTE, running);
       request.setHeaders(added);
       execution.start(chain, request);
     } else if (claimed.body().has("response")) {
@@ -168,11 +170,14 @@ public final class IdempotencyFilter implements Filter {
     }
   }
 
-  private static void warnInTransaction() {
-    if (Platform.host().mayRollBack()) {
-      Background.warnOnce("IdempotencyFilter runs inside a transaction, whose rollback would undo"
-          + " the handler's writes but keep its stored response; begin the transaction inside it");
+  /** Only the claim shows whether a request is protected, so a refusal releases its key. */
+  private static Claimed checkPlace(Claimed claimed) throws ServletException {
+    if (claimed.lease() != null && Platform.host().mayRollBack()) {
+      Background.run(claimed.lease()::release);
+      throw new ServletException("IdempotencyFilter runs inside a transaction, whose rollback would"
+          + " undo the handler's writes but keep its response; begin the transaction inside it");
     }
+    return claimed;
   }
 
   private static void pass(BufferedRequest request, HttpServletResponse response, FilterChain chain)

@@ -2,7 +2,6 @@ package oncegate;
 
 import com.fasterxml.jackson.databind.util.RawValue;
 import java.lang.reflect.Type;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -54,7 +53,6 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
       hasReturned = true;
       return store(lease, result);
     } catch (Throwable error) {
-      lease.grant().slot().blame(error);
       // The rules describe the work's exceptions. Any after its return is this library's.
       fail(lease, error, hasReturned ? null : policy.classify(error, started));
       ErrorPolicy.escape(error);
@@ -78,11 +76,9 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
 
   /** Converts on this thread, where the result's lazy properties can still be read. */
   private CompletableFuture<Outcome<T>> store(Lease lease, T result) {
-    List<Map<String, Object>> outcomes = new ArrayList<>();
+    RawValue json = encode(result);
     Supplier<Outcome<T>> stored;
     try {
-      RawValue json = values.encodeResult(result);
-      outcomes.add(Map.of("json", json));
       T decoded = values.decode(Json.bytes(json), resultType);
       stored = () -> new Outcome<>(decoded, false);
     } catch (IllegalArgumentException error) {
@@ -97,13 +93,23 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
 
     Supplier<Outcome<T>> outcome = stored;
     return Background.submit(() -> {
-      complete(lease, outcomes, result);
+      complete(lease, List.of(Map.of("json", json)), result);
       return outcome.get();
     });
   }
 
+  private RawValue encode(T result) {
+    try {
+      return values.encodeResult(result);
+    } catch (IllegalArgumentException error) {
+      String message = "the outcome is unknown: " + error.getMessage();
+      throw new OncegateException.Serialization(message).causedBy(error).withResult(result);
+    }
+  }
+
   /** Reports an exception of the work, and throws instead if it is final. */
   private void fail(Lease lease, Throwable error, RuntimeException classified) {
+    lease.grant().slot().blame(classified instanceof FinalException ? classified : error);
     if (classified instanceof FinalException failure) {
       lease.finishAttempt(400).ifPresent(unfinished -> {
         Background.run(lease::reportUnknown);
@@ -112,7 +118,10 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
       List<byte[]> bodies = failure.content().bodies(values);
       List<Map<String, Object>> outcomes = bodies.stream().map(FinalException::outcome).toList();
       Background.run(() -> complete(lease, outcomes, null));
-      throw ErrorPolicy.escape(FinalException.parse(bodies.get(0), false).causedBy(error));
+      FinalException stored = FinalException.parse(bodies.get(0), false);
+      // A handler could branch on a cause that a rule has selected, which no replay has.
+      boolean isOwn = ErrorPolicy.causes(error).contains(failure);
+      throw ErrorPolicy.escape(isOwn ? stored.causedBy(error) : stored);
     }
     // Once an attempt has begun, another of its steps may have had an effect.
     boolean isUnknown = lease.grant().slot().seal().isPresent() || classified == null;
@@ -148,7 +157,7 @@ record Job<T>(Claim claim, Values values, Type resultType, ErrorPolicy policy) {
   }
 
   private static OncegateException unconvertible(IllegalArgumentException error) {
-    String message = "the work ran, but its result cannot be converted: " + error.getMessage();
+    String message = "the work ran, but its result cannot be decoded: " + error.getMessage();
     return new OncegateException.NotReplayable(message).causedBy(error);
   }
 }

@@ -11,7 +11,6 @@ import oncegate.internal.core.Header.Entry;
 import oncegate.internal.core.Routes;
 import oncegate.internal.hosts.Refusal;
 import oncegate.internal.hosts.Tomcat;
-import oncegate.internal.legacy.LegacyGateway;
 import org.apache.catalina.Context;
 import org.apache.catalina.connector.Request;
 import org.apache.catalina.connector.Response;
@@ -77,11 +76,9 @@ public final class JournalValve extends ValveBase {
     }
   }
 
-  private Optional<Refusal> check(String header, Entry entry, boolean isPrefixed) {
-    if (entry == Entry.ABSENT && Header.isRequiredBy(header)) {
-      return LegacyGateway.check(this, isPrefixed);
-    }
-    if (isPrefixed == entry.needsPrefix()) {
+  private static Optional<Refusal> check(String header, Entry entry, boolean isPrefixed) {
+    boolean lacksEntry = entry == Entry.ABSENT && Header.isRequiredBy(header);
+    if (!lacksEntry && isPrefixed == entry.needsPrefix()) {
       return Optional.empty();
     }
     return Optional.of(isPrefixed ? Refusal.HEADER : Refusal.PREFIX);

@@ -120,9 +120,7 @@ final class Lease {
   }
 
   private void renew(long interval) {
-    // Older servers report only the remaining lease.
-    long fallback = Math.max(granted.path("lease_expires_in_ms").asLong(), 2000);
-    Map<String, String> length = Map.of("lease", granted.path("lease_ms").asLong(fallback) + "ms");
+    Map<String, String> length = Map.of("lease", granted.path("lease_ms").asLong() + "ms");
     try {
       // The short limit leaves time to try another endpoint.
       long limit = Math.max(interval, Protocol.SECOND);

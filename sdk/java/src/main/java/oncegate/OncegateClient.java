@@ -62,9 +62,9 @@ public final class OncegateClient implements AutoCloseable {
   }
 
   /**
-   * Waits up to two request timeouts for the runs and protected requests that have begun, and for
-   * unused claims to be released. It does not wait for the work of its own thread. Call it before
-   * exiting.
+   * Makes new runs and requests fail as unavailable, unless they are nested in running work. It
+   * waits up to two request timeouts for the work of other threads, and for unused claims to be
+   * released. Call it before exiting.
    */
   @Override
   public void close() {

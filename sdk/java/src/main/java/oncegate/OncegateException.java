@@ -80,7 +80,7 @@ public class OncegateException extends Failure {
     }
   }
 
-  /** The key was not claimed in time. The work was not called. */
+  /** The key was not claimed in time, or the client is closed. The work was not called. */
   public static final class Unavailable extends OncegateException {
     Unavailable(String message) {
       super(FailureKind.UNSETTLED, message);
@@ -101,10 +101,17 @@ public class OncegateException extends Failure {
     }
   }
 
-  /** The work ran, but its result is too large or cannot be converted. */
+  /** The work ran, but its result is too large or cannot be decoded. */
   public static final class NotReplayable extends OncegateException {
     NotReplayable(String message) {
       super(message);
+    }
+  }
+
+  /** JSON cannot hold the work's {@link #result}, so its outcome is unknown. */
+  public static final class Serialization extends OncegateException {
+    Serialization(String message) {
+      super(FailureKind.UNSETTLED, message);
     }
   }
 

@@ -5,7 +5,6 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import oncegate.internal.core.Background;
 import oncegate.internal.core.ErrorPolicy;
 import oncegate.internal.core.Json;
 import oncegate.internal.core.Keys;
@@ -29,12 +28,13 @@ public final class Operation<T> {
   private final ErrorPolicy policy;
   /** Null unless the work declares a journal. */
   private final Journal journal;
+  private final boolean isOutsideTransaction;
 
   /** How an operation converts its values. */
   record Results(Values values, Type type, boolean hasDefaultMapper) {}
 
   Operation(Protocol protocol, Results results, String name) {
-    this(protocol, results, Map.of("operation", name), Map.of(), ErrorPolicy.NONE, null);
+    this(protocol, results, Map.of("operation", name), Map.of(), ErrorPolicy.NONE, null, false);
   }
 
   private Operation(
@@ -43,19 +43,29 @@ public final class Operation<T> {
       Map<String, Object> name,
       Map<String, Object> terms,
       ErrorPolicy policy,
-      Journal journal) {
+      Journal journal,
+      boolean isOutsideTransaction) {
     this.protocol = protocol;
     this.results = results;
     this.name = name;
     this.terms = terms;
     this.policy = policy;
     this.journal = journal;
+    this.isOutsideTransaction = isOutsideTransaction;
   }
 
   /** Declares the journal that the work begins, as {@code journal = "required"} demands. */
   public Operation<T> journal(Journal declared) {
     Objects.requireNonNull(declared, "declared");
-    return new Operation<>(protocol, results, name, terms, policy, declared);
+    return new Operation<>(protocol, results, name, terms, policy, declared, isOutsideTransaction);
+  }
+
+  /**
+   * Lets a run begin inside a Spring transaction. It declares that the work writes nothing in that
+   * transaction, whose rollback would keep the stored result.
+   */
+  public Operation<T> outsideTransaction() {
+    return new Operation<>(protocol, results, name, terms, policy, journal, true);
   }
 
   /** Overrides the operation's lease. */
@@ -86,15 +96,15 @@ public final class Operation<T> {
     return copy(name, terms, policy.with(type, NothingSentException::new));
   }
 
-  /** Stores an exception class as a {@link FinalException} with its simple name and message. */
+  /** Stores an exception class as a {@link FinalException} that has only its simple name. */
   public Operation<T> finalOn(Class<? extends Exception> type) {
     return copy(name, terms, policy.with(type, FinalException::of));
   }
 
   /**
    * Calls the work on this thread unless the key has run, and returns the result. The first caller
-   * also gets the decoded result, so it sees what a replay would. A result that only describes
-   * work, such as a future, a publisher or a stream, leaves the outcome unknown. The default mapper
+   * also gets the decoded result, so it sees what a replay would. A result that JSON cannot
+   * hold, such as a future, a publisher or a stream, leaves the outcome unknown. The default mapper
    * refuses such a type before the claim.
    *
    * @throws E from the work, which leaves the outcome unknown unless the policy says otherwise
@@ -113,8 +123,8 @@ public final class Operation<T> {
 
   /**
    * Runs each item like {@link #execute}, one at a time on this thread, and returns the results in
-   * order. Up to 256 items are claimed together. If the thread is interrupted or the JVM shuts
-   * down, those that have not started are released and fail as unavailable.
+   * order. Up to 256 items are claimed together. If the thread is interrupted, the client is closed
+   * or the JVM shuts down, those that have not started are released and fail as unavailable.
    */
   public <P> List<ItemResult<T>> runBatch(List<Item<P>> items, ItemWork<P, T> work) {
     Protocol batching = protocol.batching();
@@ -136,10 +146,12 @@ public final class Operation<T> {
     if (results.hasDefaultMapper()) {
       values.checkResultType(results.type());
     }
-    if (Platform.host().mayRollBack()) {
-      Background.warnOnce("the operation " + name.get("operation") + " runs inside a transaction,"
-          + " whose rollback would undo the work's writes but keep its stored result; let the work"
-          + " commit its own transaction, or use a journal step");
+    boolean isExempt = isOutsideTransaction || calls.sender() instanceof InMemorySender;
+    if (!isExempt && Platform.host().mayRollBack()) {
+      throw new OncegateException("the operation " + name.get("operation") + " runs inside a"
+          + " transaction, whose rollback would undo the work's writes but keep its stored result;"
+          + " let the work commit its own transaction, or call outsideTransaction() if it writes"
+          + " nothing in this one");
     }
 
     List<Map<String, Object>> names =
@@ -154,7 +166,8 @@ public final class Operation<T> {
 
   private Operation<T> copy(
       Map<String, Object> newName, Map<String, Object> newTerms, ErrorPolicy newPolicy) {
-    return new Operation<>(protocol, results, newName, newTerms, newPolicy, journal);
+    return new Operation<>(
+        protocol, results, newName, newTerms, newPolicy, journal, isOutsideTransaction);
   }
 
   /** The work of a key. */

@@ -74,7 +74,7 @@ record Protocol(
   /** Waits for the outcomes of runs and requests, and then for releases, within one limit. */
   void close() {
     long deadline = System.nanoTime() + 2 * requestTimeout;
-    if (!inFlight.await(deadline)) {
+    if (!inFlight.close(deadline)) {
       Background.LOG.log(
           Level.WARNING, "some runs or requests have not ended, so keys may become indeterminate");
     }

@@ -1,18 +1,15 @@
 package oncegate;
 
 import java.util.Optional;
-import oncegate.internal.core.Carrier;
 import oncegate.internal.core.Failure;
 import oncegate.internal.core.FailureKind;
 import oncegate.internal.core.FinalError;
 import oncegate.internal.core.Platform;
-import oncegate.internal.core.Step;
 import oncegate.internal.hosts.Hosts;
-import oncegate.internal.legacy.LenientCarrier;
 
 /**
- * Joins the journal's floors. Imports point downwards, from this package to {@code legacy}, {@code
- * hosts} and {@code core}, so the core gets here what it needs from above.
+ * Joins the journal's floors. Imports point downwards, from this package to {@code hosts} and
+ * {@code core}, so the core gets here what it needs from above.
  */
 final class Wiring extends Hosts implements Platform.Exceptions {
   private static final Wiring INSTANCE = new Wiring();
@@ -22,11 +19,6 @@ final class Wiring extends Hosts implements Platform.Exceptions {
   /** Every public class that leads into the core calls this when it is initialized. */
   static void install() {
     Platform.install(INSTANCE, INSTANCE);
-  }
-
-  @Override
-  public Carrier carrier(Step transaction) {
-    return transaction.isStrict() ? super.carrier(transaction) : new LenientCarrier(transaction);
   }
 
   @Override

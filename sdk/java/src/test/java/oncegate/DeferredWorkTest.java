@@ -3,6 +3,7 @@ package oncegate;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.core.JsonGenerator;
 import com.fasterxml.jackson.core.type.TypeReference;
@@ -17,7 +18,6 @@ import io.reactivex.rxjava3.core.Maybe;
 import io.reactivex.rxjava3.core.Observable;
 import io.reactivex.rxjava3.core.Single;
 import java.io.IOException;
-import java.nio.file.Path;
 import java.util.AbstractList;
 import java.util.ArrayDeque;
 import java.util.List;
@@ -33,7 +33,7 @@ import java.util.function.Supplier;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import oncegate.OncegateException.Indeterminate;
-import oncegate.OncegateException.NotReplayable;
+import oncegate.OncegateException.Serialization;
 import org.junit.jupiter.api.Test;
 import reactor.core.publisher.Flux;
 import reactor.core.publisher.Mono;
@@ -46,6 +46,8 @@ class DeferredWorkTest {
   record Receipt(Object payment) {}
 
   record Payout(Object id, Object offer) {}
+
+  record Done() {}
 
   record Token(String id) implements Supplier<String> {
     @Override
@@ -72,24 +74,21 @@ class DeferredWorkTest {
         Mono.fromCallable(() -> 1), Flux.just(1, 2), Observable.just(1), Single.just(1),
         Maybe.just(1), Completable.complete(), Flowable.just(1), new SubmissionPublisher<>(),
         Stream.of(1), IntStream.of(1), new CompletableFuture<>(), new FutureTask<>(() -> 1),
-        new CompletableFuture<>().minimalCompletionStage(), (Callable<Integer>) () -> 1);
+        new CompletableFuture<>().minimalCompletionStage(), (Callable<Integer>) () -> 1,
+        CompletableFuture.completedFuture(1), CompletableFuture.failedFuture(new IOException()));
   }
 
   private static List<Object> placesOf(Object work) {
     return List.of(work, List.of("paid", work), Map.of("a", Set.of(work)), new Object[] {work},
-        new Receipt(work), new AtomicReference<>(work), List.of(work).iterator());
+        new Receipt(work), new AtomicReference<>(work), List.of(work).iterator(),
+        new Payout("po_1", work), Map.of("id", "po_1", "mails", List.of(work)));
   }
 
   private static void assertUnknown(OncegateClient client, Object result) {
     var any = client.operation("jobs", Object.class).releaseOn(Exception.class);
-    assertThrows(OncegateException.class, () -> any.run("k", 1, it -> result), result::toString);
-    assertThrows(Indeterminate.class, () -> any.run("k", 1, it -> "again"), result::toString);
-  }
-
-  private static void assertCompletedWithoutResult(Object result) {
-    var any = OncegateClient.inMemory().operation("jobs", Object.class).releaseOn(Exception.class);
-    assertThrows(NotReplayable.class, () -> any.run("k", 1, it -> result));
-    assertThrows(NotReplayable.class, () -> any.run("k", 1, it -> "again"));
+    var error = assertThrows(Serialization.class, () -> any.run("k", 1, it -> result));
+    assertTrue(error.result() == result);
+    assertThrows(Indeterminate.class, () -> any.run("k", 1, it -> "again"));
   }
 
   private static Object replayOf(OncegateClient client, Object result) {
@@ -109,53 +108,22 @@ class DeferredWorkTest {
   }
 
   @Test
-  void cancelledOrFailedFuturesLeaveTheOutcomeUnknown() {
-    FutureTask<Integer> task = new FutureTask<>(() -> 1);
-    CompletableFuture<Integer> future = new CompletableFuture<>();
-    task.cancel(false);
-    future.cancel(false);
-    for (Object work : List.of(task, future, CompletableFuture.failedFuture(new IOException()))) {
-      assertUnknown(OncegateClient.inMemory(), List.of(work));
-    }
+  void errorNamesTheMemberAndReachesNoEnclosingRule() {
+    var any = OncegateClient.inMemory().operation("jobs", Object.class).releaseOn(Exception.class);
+    Object result = Map.of("items", List.of(1, new Payout("po_1", new CompletableFuture<>())));
+    var error = assertThrows(Serialization.class,
+        () -> any.run("outer", 1, outer -> any.run("k", 1, it -> result)));
+    assertTrue(error.getMessage().contains("result.items[1].offer "), error.getMessage());
+    assertThrows(Indeterminate.class, () -> any.run("outer", 1, it -> "again"));
   }
 
   @Test
-  void beanWithDataMayOfferAFunctionOrAFuture() {
-    Runnable refund = () -> {};
-    Object failed = CompletableFuture.failedFuture(new IOException());
-    for (Object offer : List.of(refund, new CompletableFuture<>(), failed)) {
-      Object payouts = List.of(new Payout("po_1", offer));
-      Object asBeans = LENIENT.convertValue(payouts, Object.class);
-      assertEquals(asBeans, replayOf(OncegateClient.inMemory(), payouts));
-      assertUnknown(OncegateClient.inMemory(), new Payout(offer, offer));
-      assertUnknown(OncegateClient.inMemory(), new Payout(List.of(offer), Map.of("a", offer)));
-      assertUnknown(OncegateClient.inMemory(), List.of(new Payout("po_1", offer), offer));
+  void resultThatTheMapperCannotReadLeavesTheOutcomeUnknown() {
+    Object[] cycle = new Object[1];
+    cycle[0] = cycle;
+    for (Object result : List.of(new Payout("po_1", new Unloaded()), new Object(), cycle)) {
+      assertUnknown(OncegateClient.inMemory(), result);
     }
-    assertUnknown(OncegateClient.inMemory(), new Payout("po_1", Mono.just(1)));
-  }
-
-  @Test
-  void offerMayBeAnywhereInAMapOrABeanWithData() {
-    Runnable refund = () -> {};
-    for (Object offer : List.of(refund, new CompletableFuture<>())) {
-      List<Object> results = List.of(
-          Map.of("id", "po_1", "mail", offer),
-          Map.of("order", new Token("po_1"), "mails", List.of(offer)),
-          new Payout("po_1", List.of(offer)));
-      for (Object result : results) {
-        Object asBeans = LENIENT.convertValue(result, Object.class);
-        assertEquals(asBeans, replayOf(OncegateClient.inMemory(LENIENT), result));
-      }
-      assertCompletedWithoutResult(new Payout(new Object(), offer));
-    }
-    assertUnknown(OncegateClient.inMemory(), Map.of("id", "po_1", "charge", Mono.just(1)));
-  }
-
-  @Test
-  void unreadableCollectionCompletesTheKeyAndHidesNoWork() {
-    assertCompletedWithoutResult(new Payout("po_1", new Unloaded()));
-    assertCompletedWithoutResult(new Payout(new Unloaded(), new CompletableFuture<>()));
-    assertUnknown(OncegateClient.inMemory(), new Payout(new Unloaded(), Mono.just(1)));
 
     Attempt attempt = Journal.withoutDatabase().beginHeader(null);
     assertThrows(JournalException.Blocked.class,
@@ -194,10 +162,7 @@ class DeferredWorkTest {
       assertEquals(List.of(1), replayOf(OncegateClient.inMemory(), result));
     }
     assertEquals(Map.of("id", "t"), replayOf(OncegateClient.inMemory(), new Token("t")));
-
-    var finished = List.of(CompletableFuture.completedFuture(1));
-    Object asBeans = LENIENT.convertValue(finished, Object.class);
-    assertEquals(asBeans, replayOf(OncegateClient.inMemory(), finished));
+    assertEquals(Map.of(), replayOf(OncegateClient.inMemory(), new Done()));
   }
 
   @Test
@@ -222,15 +187,6 @@ class DeferredWorkTest {
     Iterable<Integer> payments = () -> Stream.of(1, 0, 1).map(it -> 1 / it).iterator();
     for (Object result : List.of(payments, payments.iterator(), new Receipt(payments))) {
       assertUnknown(OncegateClient.inMemory(), result);
-    }
-  }
-
-  @Test
-  void otherUnencodableResultStillCompletesTheKey() {
-    Operation<Object> any = OncegateClient.inMemory().operation("jobs", Object.class);
-    Object result = List.of(Path.of("receipt"), CompletableFuture.completedFuture(1), new Object());
-    for (int run = 0; run < 2; run++) {
-      assertThrows(NotReplayable.class, () -> any.run("k", 1, it -> result));
     }
   }
 }

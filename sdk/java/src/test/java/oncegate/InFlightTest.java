@@ -5,10 +5,11 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
+import oncegate.OncegateException.Unavailable;
 import oncegate.internal.core.Warnings;
 import org.junit.jupiter.api.Test;
 
@@ -21,19 +22,21 @@ class InFlightTest {
   void closeWaitsForARunOnAnotherThread() {
     Thread closing = Thread.currentThread();
     CompletableFuture<Void> started = new CompletableFuture<>();
+    AtomicInteger paid = new AtomicInteger();
     Thread worker = new Thread(() -> jobs.run("k", 1, grant -> {
       started.complete(null);
       while (closing.isAlive() && closing.getState() != Thread.State.TIMED_WAITING) {
         Thread.yield();
       }
-      return "paid";
+      return jobs.run("nested", 1, nested -> "paid " + paid.incrementAndGet());
     }));
     worker.setDaemon(true);
     worker.start();
     started.join();
 
     client.close();
-    assertEquals(new Outcome<>("paid", true), jobs.execute("k", 1, grant -> "again"));
+    assertEquals(1, paid.get());
+    assertThrows(Unavailable.class, () -> jobs.run("next", 1, grant -> "paid"));
   }
 
   @Test
@@ -56,25 +59,24 @@ class InFlightTest {
     running.begin();
     CompletableFuture.runAsync(() -> {
       running.begin();
-      assertFalse(running.await(System.nanoTime()));
+      assertFalse(running.close(System.nanoTime()));
     }, task -> new Thread(task).start()).join();
-    assertTrue(running.await(System.nanoTime()));
+    assertTrue(running.close(System.nanoTime()));
   }
 
   @Test
-  void waitIgnoresLaterWork() {
-    InFlight running = new InFlight();
-    InFlight.Entry earlier = running.begin();
-    earlier.leave();
-    onceWaiting(Thread.currentThread(), () -> {
-      running.begin();
-      earlier.end();
+  void closedClientServesTheThreadsAndBatchesOfRunningWork() {
+    jobs.run("outer", 1, grant -> {
+      client.close();
+      var batch = jobs.runBatch(List.of(new Item<>("item", 1)), (own, payload) -> "paid");
+      assertEquals("paid", batch.get(0).outcome().value());
+      return CompletableFuture.supplyAsync(
+          () -> jobs.run("forked", 1, own -> "paid"), task -> new Thread(task).start()).join();
     });
-    assertTrue(running.await(System.nanoTime() + TimeUnit.SECONDS.toNanos(10)));
   }
 
   @Test
-  void closeWaitsForTheClaimedItemsOfABatch() {
+  void closeWaitsForTheRunningItemOfABatchAndStartsNoOther() {
     Thread closing = Thread.currentThread();
     CompletableFuture<Void> started = new CompletableFuture<>();
     CompletableFuture<Void> isClosing = new CompletableFuture<>();
@@ -89,7 +91,7 @@ class InFlightTest {
 
     onceWaiting(closing, () -> isClosing.complete(null));
     client.close();
-    assertEquals(items.size(), paid.get());
+    assertEquals(1, paid.get());
   }
 
   private static void onceWaiting(Thread waiter, Runnable action) {
@@ -108,8 +110,8 @@ class InFlightTest {
     InFlight running = new InFlight();
     InFlight.Entry entry = running.begin();
     entry.leave();
-    assertFalse(running.await(System.nanoTime() + 1000));
+    assertFalse(running.close(System.nanoTime() + 1000));
     entry.end();
-    assertTrue(running.await(System.nanoTime()));
+    assertTrue(running.close(System.nanoTime()));
   }
 }

@@ -19,8 +19,6 @@ import org.apache.catalina.connector.Request;
 import org.apache.catalina.connector.Response;
 import org.apache.catalina.core.StandardContext;
 import org.apache.catalina.startup.Tomcat;
-import org.apache.catalina.valves.RemoteIpValve;
-import org.apache.catalina.valves.SemaphoreValve;
 import org.apache.catalina.valves.ValveBase;
 import org.apache.tomcat.util.descriptor.web.FilterDef;
 import org.apache.tomcat.util.descriptor.web.FilterMap;
@@ -31,7 +29,6 @@ import org.junit.jupiter.api.io.TempDir;
 
 /** The positions of the valve and the filter in a real Tomcat. */
 class JournalValveTest {
-  private static final String REFUSED = "500 refused; reason=\"position\"";
   private static final String PREFIXED = "/.oncegate/journal/v1/required/attempt/of/payments";
   private static final String REQUIRED = "; required; database=\"\"";
 
@@ -88,26 +85,11 @@ class JournalValveTest {
   }
 
   @Test
-  void valveBehindAnUnknownOneRefuses() throws Exception {
-    tomcat.getEngine().getPipeline().addValve(new SemaphoreValve());
+  void valveRefusesAPrefixedRequestWithoutAnEntry() throws Exception {
     tomcat.getEngine().getPipeline().addValve(valve);
-    assertEquals(REFUSED, startAndPay());
+    startWithFilter();
+    assertEquals("404 refused; reason=\"header\"", post(PREFIXED, REQUIRED));
     assertEquals(0, payments.get());
-  }
-
-  @Test
-  void valveOfAHostRefuses() throws Exception {
-    tomcat.getHost().getPipeline().addValve(valve);
-    assertEquals(REFUSED, startAndPay());
-    assertEquals(0, payments.get());
-  }
-
-  @Test
-  void valveBehindOneThatIgnoresPathsAdmits() throws Exception {
-    tomcat.getEngine().getPipeline().addValve(new RemoteIpValve());
-    tomcat.getEngine().getPipeline().addValve(valve);
-    assertEquals("200 not-begun", startAndPay());
-    assertEquals(1, payments.get());
   }
 
   @Test
@@ -164,12 +146,6 @@ class JournalValveTest {
     mapping.addURLPattern("/*");
     context.addFilterMap(mapping);
     tomcat.start();
-  }
-
-  /** Plays a gateway of 0.6.0. */
-  private String startAndPay() throws Exception {
-    tomcat.start();
-    return post(PREFIXED, REQUIRED);
   }
 
   /** Returns the status and the marker. */

@@ -2,7 +2,6 @@ package oncegate;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
-import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -78,15 +77,6 @@ class OperationTest {
   }
 
   @Test
-  void unencodableResultCompletesTheKeyAndIsCarriedByTheError() {
-    Object result = new Object();
-    Operation<Object> any = client.operation("jobs", Object.class);
-    var type = OncegateException.NotReplayable.class;
-    assertSame(result, assertThrows(type, () -> any.run("k", 1, grant -> result)).result());
-    assertThrows(type, () -> any.run("k", 1, grant -> "again"));
-  }
-
-  @Test
   void unfinishedFutureLeavesTheOutcomeUnknown() {
     var any = client.operation("jobs", Object.class).releaseOn(RuntimeException.class);
     assertThrows(OncegateException.class, () -> any.run("k", 1, it -> new CompletableFuture<>()));
@@ -104,7 +94,7 @@ class OperationTest {
       var declined = throwing(new CompletionException(new IOException("declined")));
       FinalException error = assertThrows(FinalException.class, () -> policy.run("k", 1, declined));
       assertEquals(
-          List.of("IOException", "declined", replayed),
+          List.of("IOException", "the work failed with IOException", replayed),
           List.of(error.type(), error.getMessage(), error.replayed()));
     }
     var other = throwing(new IllegalStateException(new NothingSentException("one step")));

@@ -2,6 +2,7 @@ package oncegate;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -15,11 +16,9 @@ import java.net.SocketTimeoutException;
 import java.net.http.HttpTimeoutException;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletionException;
-import java.util.concurrent.TimeUnit;
 import java.util.logging.Logger;
 import oncegate.JournalException.Blocked;
 import org.junit.jupiter.api.AfterEach;
@@ -40,11 +39,6 @@ class StepOutcomeTest {
   @SuppressWarnings("serial")
   static class ProviderException extends Exception {
     final String code;
-    final Comparable<?> status = TimeUnit.DAYS;
-    final transient StripeError details = DETAILS;
-    final Map<String, String> context = Map.of("Authorization", "sk_1", "order", "7");
-    final String body = "x".repeat(100_000);
-    String apiKey = "sk_1";
 
     ProviderException(String code, String message) {
       super(message);
@@ -65,9 +59,7 @@ class StepOutcomeTest {
   }
 
   @SuppressWarnings("serial")
-  static final class HoldTimedOut extends Exception {
-    int remainingTokens = 3;
-  }
+  static final class HoldTimedOut extends Exception {}
 
   static final class Receipt {
     public int id;
@@ -85,25 +77,21 @@ class StepOutcomeTest {
   }
 
   @Test
-  void theFirstAttemptGetsTheClassAndFieldsOfAFinalError() {
+  void aRuleKeepsOnlyTheNameOfAnExceptionsClass() {
     Attempt view = attempt.finalOn(ProviderException.class, it -> !it.code.equals("704"));
-    var copy = assertThrows(CardException.class, () -> charge(view, new CardException("expired")));
-    assertEquals("declined; code: expired", copy.getMessage());
-    assertEquals(List.of(TimeUnit.DAYS, DETAILS, Map.of("Authorization", "sk_1", "order", "7")),
-        List.of(copy.status, copy.details, copy.context));
-    assertEquals("sk_1", copy.apiKey);
+    var stored = assertThrows(FinalException.class, () -> charge(view, new CardException("4242")));
+    assertOnlyNames("CardException", stored);
     assertEquals("own", attempt.call("refund", "own", String.class, key -> key));
     attempt.finish(402);
-    assertEquals(2, log.size());
-    assertTrue(log.get(0).contains("differs from it"), "the large body is lost");
-    assertTrue(log.get(1).contains("[Authorization, apiKey]"));
-  }
+    assertEquals(List.of(), log);
 
-  @Test
-  void anErrorKeepsTheFieldsThatItKeptInEarlierReleases() {
-    Attempt view = attempt.finalOn(HoldTimedOut.class);
-    var copy = assertThrows(HoldTimedOut.class, () -> charge(view, new HoldTimedOut()));
-    assertEquals(List.of(3, List.of()), List.of(copy.remainingTokens, log));
+    var jobs = OncegateClient.inMemory().operation("jobs", int.class).finalOn(Exception.class);
+    for (int run = 0; run < 2; run++) {
+      assertOnlyNames("CardException", assertThrows(FinalException.class,
+          () -> jobs.run("k", 1, grant -> {
+            throw new CardException("4242");
+          })));
+    }
   }
 
   @Test
@@ -119,17 +107,6 @@ class StepOutcomeTest {
 
     Exception refusal = Status.FAILED_PRECONDITION.asRuntimeException();
     assertTrue(isFinal(journal.beginHeader(null).finalOn(Exception.class), refusal));
-  }
-
-  @Test
-  void stripesDeclineKeepsItsClientSecret() {
-    var decline = new com.stripe.exception.CardException(
-        "declined", "req_1", "card_declined", null, "lost_card", null, 402, null);
-    decline.setStripeError(DETAILS);
-    var copy = assertThrows(
-        decline.getClass(), () -> charge(attempt.finalOn(decline.getClass()), decline));
-    assertEquals("pi_1_secret", copy.getStripeError().getPaymentIntent().getClientSecret());
-    assertEquals(List.of("lost_card", List.of()), List.of(copy.getDeclineCode(), log));
   }
 
   @Test
@@ -155,17 +132,6 @@ class StepOutcomeTest {
     Exception joined = new CompletionException(soldOut);
     assertEquals(joined, assertThrows(Exception.class, () -> charge(attempt, joined)));
     assertThrows(JournalException.class, attempt::startOver);
-  }
-
-  @Test
-  void aStoredClassNeedsARuleThatCoversIt() {
-    String stored = attempt.finalOn(Exception.class).view.options.rules()
-        .describe(new CardException("expired"), 0, journal.store.values(), false, warning -> {})
-        .orElseThrow();
-    assertFalse(stored.contains("sk_1"));
-    var other = attempt.finalOn(IOException.class).view.options.rules()
-        .rebuild(stored, true, journal.store.values());
-    assertEquals("CardException", ((FinalException) other.orElseThrow()).type());
   }
 
   @Test
@@ -204,9 +170,15 @@ class StepOutcomeTest {
     assertEquals(Optional.of("x"), block.step());
   }
 
-  /** A final error is thrown as a copy. */
+  private static void assertOnlyNames(String type, FinalException stored) {
+    assertEquals(type, stored.type());
+    assertFalse(stored.getMessage().contains("4242"));
+    assertNull(stored.data());
+    assertNull(stored.getCause());
+  }
+
   private static boolean isFinal(Attempt attempt, Exception error) {
-    return assertThrows(Exception.class, () -> charge(attempt, error)) != error;
+    return assertThrows(Exception.class, () -> charge(attempt, error)) instanceof FinalException;
   }
 
   private static String charge(Attempt attempt, Exception error) throws Exception {

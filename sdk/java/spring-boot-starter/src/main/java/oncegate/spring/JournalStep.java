@@ -20,6 +20,6 @@ public @interface JournalStep {
   /** The step's name in the journal. Keep it while requests are unfinished. */
   String value();
 
-  /** The exceptions that are recorded as the step's outcome, so that other steps can follow. */
+  /** The exceptions that become a recorded FinalException, so that other steps can follow. */
   Class<? extends Exception>[] finalOn() default {};
 }

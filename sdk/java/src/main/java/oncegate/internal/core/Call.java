@@ -151,8 +151,7 @@ final class Call extends Step {
   private void noteTimeoutName(Exception error) {
     boolean isOpenAnyway = host.timedOut(error) == Answer.YES
         || Temporary.isCancellation(error) || Temporary.isOurs(error);
-    if (isOpenAnyway || options.rules()
-        .describe(error, started, journal.errorValues(), true, loss -> {}).isEmpty()) {
+    if (isOpenAnyway || options.rules().describe(error, started, journal.errorValues()).isEmpty()) {
       return;
     }
 

@@ -3,7 +3,6 @@ package oncegate.internal.core;
 import java.sql.Connection;
 import java.util.Optional;
 import java.util.concurrent.Callable;
-import java.util.function.Consumer;
 import javax.sql.DataSource;
 
 /** What the application's database library adds to one transaction step. */
@@ -22,21 +21,6 @@ public interface Carrier {
 
   /** Returns whether the library holds a connection of this source for the thread. */
   boolean uses(DataSource source);
-
-  /** Returns whether the work runs again, after the step was rolled back for this reason. */
-  default boolean runsAgainAfterAbort(Exception reason) {
-    return false;
-  }
-
-  /** Returns whether the work runs again, after the library has failed with this exception. */
-  default boolean runsAgainAfterError(Exception error) {
-    return false;
-  }
-
-  /** Returns what stores the result, if that must wait for a transaction around the step. */
-  default Optional<Consumer<String>> laterRecording() {
-    return Optional.empty();
-  }
 
   /** Watches the work for what will not commit with the step. */
   interface Watch extends AutoCloseable {
@@ -60,6 +44,9 @@ public interface Carrier {
 
     /** Reviews work that has returned, and tells whether the step's connection saw all it did. */
     boolean review();
+
+    /** Returns whether the work has left something to be done after the commit. */
+    boolean hasHooks();
 
     @Override
     void close();

@@ -17,6 +17,12 @@ public record FinalError(String type, String message, Object data) {
   static final char RECORD_SEPARATOR = 0x1e;
   private static final int SHORT_MESSAGE_MAX = 256;
 
+  /** Takes only the name of the class, because an exception's text and fields may hold secrets. */
+  public static FinalError naming(Throwable error) {
+    String type = error.getClass().getSimpleName();
+    return new FinalError(type, "the work failed with " + type, null);
+  }
+
   /** Returns nothing if the body is a result. */
   public static Optional<FinalError> parse(byte[] body) {
     if (body.length == 0 || body[0] != RECORD_SEPARATOR) {

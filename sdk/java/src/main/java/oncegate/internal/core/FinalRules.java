@@ -2,52 +2,48 @@ package oncegate.internal.core;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.fasterxml.jackson.databind.JsonNode;
+import java.lang.System.Logger.Level;
+import java.util.List;
 import java.util.Optional;
-import java.util.function.Consumer;
+import java.util.function.Predicate;
+import java.util.stream.Stream;
 
 /** Decides which exceptions of a step are final, and converts them to their stored form. */
-public record FinalRules(Copier copier) {
-  /** Only a FinalException is final, and the copier is null. */
-  static final FinalRules NONE = new FinalRules(null);
+public record FinalRules(List<Rule<?>> rules) {
+  /** Only a FinalException is final. */
+  static final FinalRules NONE = new FinalRules(List.of());
 
   private static final int STORED_MAX = 64 << 10;
 
-  /** Records the application's own exceptions, and restores them. */
-  public interface Copier {
-    /** Returns nothing unless the exception is final. It may warn of what it has left out. */
-    Optional<FinalError> save(
-        Throwable error, Values values, boolean isRequired, Consumer<String> warn);
+  /** A rule of finalOn. */
+  public record Rule<X extends Exception>(Class<X> type, Predicate<? super X> isFinal) {
+    boolean selects(Throwable error) {
+      try {
+        return type.isInstance(error) && isFinal.test(type.cast(error));
+      } catch (RuntimeException broken) {
+        Background.LOG.log(Level.ERROR, "a predicate of finalOn has thrown", broken);
+        return false;
+      }
+    }
+  }
 
-    Optional<Throwable> restore(JsonNode data, Values values);
-
-    /** Returns a copy that keeps the listed credentials, for the attempt that threw the error. */
-    Optional<Throwable> reveal(Throwable error, Values values);
-
-    /** Returns whether a handler that catches the recorded copy sees what the original had. */
-    boolean isFaithful(Throwable original, Throwable copy);
-
-    /** Returns whether a rule selects the exception by a class that has only timeouts. */
-    boolean namesTimeout(Throwable error);
+  public FinalRules with(Rule<?> rule) {
+    return new FinalRules(Stream.concat(rules.stream(), Stream.of(rule)).toList());
   }
 
   boolean isEmpty() {
-    return copier == null;
+    return rules.isEmpty();
   }
 
-  boolean isFaithful(Throwable original, Throwable copy) {
-    return Platform.exceptions().asFinal(original).isPresent() || copier.isFaithful(original, copy);
-  }
-
+  /** Returns whether a rule selects the exception by a class that has only timeouts. */
   boolean namesTimeout(Throwable error) {
-    return !isEmpty() && copier.namesTimeout(error);
+    return rules.stream()
+        .anyMatch(rule -> Platform.host().isTimeout(rule.type()) && rule.selects(error));
   }
 
   /** Returns the stored form of an exception of the work, if it is final. */
-  public Optional<String> describe(
-      Throwable thrown, long started, Values values, boolean isRequired, Consumer<String> warn) {
-    ErrorPolicy policy = isEmpty() ? ErrorPolicy.NONE : ErrorPolicy.NONE.with(Exception.class,
-        error -> copier.save(error, values, isRequired, warn).map(Failures::raise).orElse(null));
+  Optional<String> describe(Throwable thrown, long started, Values values) {
+    ErrorPolicy policy = ErrorPolicy.NONE.with(Exception.class, this::raiseIfSelected);
     return Platform.exceptions().asFinal(policy.classify(thrown, started)).stream()
         .flatMap(failure -> failure.bodies(values).stream())
         .filter(body -> body.length <= STORED_MAX)
@@ -55,12 +51,14 @@ public record FinalRules(Copier copier) {
         .findFirst();
   }
 
-  /** Returns a copy of the original exception if that is possible, or else a FinalException. */
-  public Optional<Throwable> rebuild(String stored, boolean isReplayed, Values values) {
+  /** Returns the FinalException of a stored form. */
+  static Optional<RuntimeException> rebuild(String stored, boolean isReplayed) {
     byte[] body = (FinalError.RECORD_SEPARATOR + stored).getBytes(UTF_8);
-    JsonNode data = Json.parse(stored.getBytes(UTF_8)).path("data");
-    return FinalError.parse(body).map(plain -> Optional.ofNullable(copier)
-        .flatMap(rules -> rules.restore(data, values))
-        .orElseGet(() -> Platform.exceptions().raise(plain, isReplayed)));
+    return FinalError.parse(body).map(content -> Platform.exceptions().raise(content, isReplayed));
+  }
+
+  private RuntimeException raiseIfSelected(Throwable error) {
+    boolean isSelected = rules.stream().anyMatch(rule -> rule.selects(error));
+    return isSelected ? Failures.raise(FinalError.naming(error)) : null;
   }
 }

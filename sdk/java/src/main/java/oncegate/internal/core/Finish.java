@@ -33,9 +33,6 @@ public final class Finish {
       return Optional.empty();
     }
 
-    if (progress.loss != null && !isUnpaid(status)) {
-      progress.fail("a step was rolled back", progress.loss);
-    }
     if (!progress.running.isEmpty() || progress.recorder() == null) {
       progress.stop("a step is still running");
       progress.awaitOtherThreads(isFirst ? DRAIN_NANOS : 0);
@@ -94,11 +91,6 @@ public final class Finish {
       Background.LOG.log(Level.WARNING, "a journal was not finished: " + error.getMessage());
       progress.fail("the journal was not finished", error);
     }
-  }
-
-  private boolean isUnpaid(int status) {
-    return status >= 400 && isFinal(status)
-        && (!ledger.has(Entry::isSuccessfulCall) || isDecline(status));
   }
 
   /** With a required journal, only the handler can say that a decline has left nothing. */

@@ -54,7 +54,7 @@ public record Header(
 
   /** How a request with a required journal may enter. */
   public enum Entry {
-    /** The journal is not required, or the header is that of a grant or of a gateway of 0.6.0. */
+    /** The journal is not required, or the header is that of a grant. */
     ABSENT,
     ALWAYS,
     ORDINARY,

@@ -23,6 +23,9 @@ public interface Host {
   /** Tells whether the exception or one of its causes is a timeout. */
   Answer timedOut(Throwable error);
 
+  /** Returns whether every exception of this class is a timeout, or is named like one. */
+  boolean isTimeout(Class<?> type);
+
   /** Tells whether an exception that has left the handler is a failure, and not its response. */
   Answer failed(Throwable error);
 

@@ -32,8 +32,6 @@ public final class Progress {
   public Failure failure;
   /** Set if the only failure is this step's confirmed rollback. */
   Step rolledBack;
-  /** Set if a transaction around a step was rolled back. */
-  Failure loss;
   private boolean startsOver;
   boolean hasEnded;
   private long lastChange;
@@ -167,14 +165,6 @@ public final class Progress {
     fail("the step " + step.name + " has failed", error);
     rolledBack = isOnlyFailure && step.isRolledBack ? step : null;
     return isRejected();
-  }
-
-  /** Takes back a step's result. The attempt can then end only by refusing an unpaid request. */
-  public synchronized void retract(String name, Failure reason) {
-    if (!hasEnded) {
-      ledger.remove(name);
-      loss = loss == null ? reason : loss;
-    }
   }
 
   /** Throws unless the work of a transaction has reached all its calls, and each has an outcome. */

@@ -3,10 +3,6 @@ package oncegate.internal.core;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.lang.reflect.Type;
-import java.util.ArrayList;
-import java.util.HashMap;
-import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -29,8 +25,6 @@ public abstract class Step {
   private final View attempt;
   private final FinalRules rules;
   private final Type type;
-  /** The work's own final error, by its stored form. Another attempt may record one first. */
-  private final Map<String, Throwable> revealed = new HashMap<>();
   /** Null unless the step is a call inside a transaction. */
   Nested parent;
   Ledger.Nesting nesting = Ledger.Nesting.NONE;
@@ -41,7 +35,6 @@ public abstract class Step {
   StoredOutcome outcome = StoredOutcome.UNKNOWN;
   /** Set if a decision has started the call again. */
   String renewedKey;
-  boolean awaitsOuterCommit;
   /** Set if the work's result cannot pass through JSON. */
   Failure unrecordable;
   boolean isRolledBack;
@@ -103,7 +96,7 @@ public abstract class Step {
         outcome = execute();
       }
       ledger.put(name, storedKind, nesting, outcome);
-      report.ended(name, awaitsOuterCommit ? new StoredOutcome(null, outcome.error()) : outcome);
+      report.ended(name, outcome);
       if (isReplayed && parent != null && outcome.result() != null) {
         progress.callWrites.checkNoneLost(name);
       }
@@ -136,7 +129,7 @@ public abstract class Step {
         Background.warnOnce(name, "a result of type " + value.getClass().getName()
             + " loses content in JSON; return a record with the fields that you need");
       }
-    } catch (IllegalArgumentException | Failure | StackOverflowError error) {
+    } catch (IllegalArgumentException | StackOverflowError error) {
       unrecordable = Failures.blocked(name, "unrecordable", "its result cannot be recorded ("
           + error.getMessage() + "); return a record with the fields that you need");
     }
@@ -144,10 +137,7 @@ public abstract class Step {
   }
 
   final Throwable rebuild(String error) {
-    if (revealed.containsKey(error)) {
-      return revealed.get(error);
-    }
-    return rules.rebuild(error, isReplayed, journal.errorValues()).orElseThrow(
+    return FinalRules.rebuild(error, isReplayed).orElseThrow(
         () -> Failures.blocked(name, "unrecordable", "its recorded error cannot be decoded"));
   }
 
@@ -156,25 +146,8 @@ public abstract class Step {
     if (Temporary.isCancellation(error) || Temporary.isOurs(error)) {
       return Optional.empty();
     }
-    for (Throwable form : forms.toList()) {
-      List<String> losses = new ArrayList<>();
-      Optional<String> stored =
-          rules.describe(form, started, journal.errorValues(), progress.isRequired(), losses::add);
-      if (stored.isPresent()) {
-        Throwable original = ErrorPolicy.unwrap(form);
-        if (!rules.isFaithful(original, rebuild(stored.get()))) {
-          warn("unfaithful-error", "the recorded copy of " + original.getClass().getName()
-              + " differs from it; throw a FinalException with the data that you need");
-        }
-        losses.forEach(text -> Background.warnOnce(name, text));
-        if (!losses.isEmpty() && !progress.isRequired()) {
-          rules.copier().reveal(original, journal.errorValues())
-              .ifPresent(copy -> revealed.put(stored.get(), copy));
-        }
-        return stored;
-      }
-    }
-    return Optional.empty();
+    return forms.flatMap(form -> rules.describe(form, started, journal.errorValues()).stream())
+        .findFirst();
   }
 
   /** Records a final error, and returns the outcome that counts. */
@@ -335,12 +308,11 @@ public abstract class Step {
   /** A transaction around a step could roll back writes that the journal has recorded as done. */
   private void checkOutsideTransaction() {
     Adapter adapter = journal.adapter();
-    String problem = host.foreignTransactionAdvice();
-    if (adapter != null && adapter.isInTransaction()) {
-      throw Failures.of("step " + name + ": " + problem);
-    }
-    if (adapter == null && journal.hasDatabase() && !Host.countsAsOwn(host.owns())) {
-      refuseOrWarn("foreign-session", problem);
+    boolean isEnclosed = adapter == null
+        ? journal.hasDatabase() && !Host.countsAsOwn(host.owns())
+        : adapter.isInTransaction();
+    if (isEnclosed) {
+      throw Failures.of("step " + name + ": " + host.foreignTransactionAdvice());
     }
   }
 

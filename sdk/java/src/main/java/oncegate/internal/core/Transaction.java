@@ -23,8 +23,8 @@ class Transaction extends Step {
   private boolean isConfirmed;
   /** Set once only the commit is left. */
   private String result;
-  /** Null unless the result waits for a transaction around the step. */
-  private Consumer<String> laterRecording;
+  /** Set if the result waits for hooks that run after the commit, so that a crash there blocks. */
+  private boolean awaitsHooks;
   private Exception workError;
   private Runnable restoreLimit = () -> {};
 
@@ -56,16 +56,13 @@ class Transaction extends Step {
       carrier.adapter().orElse(this::transactWithJdbc)
           .transact(connection -> enter(loan, connection));
     } catch (Abort abort) {
-      if (carrier.runsAgainAfterAbort(abort.reason)) {
-        return executeAgain();
-      }
       if (abort.reason != workError) {
         throw abort.reason;
       }
       return judgeRollback(workError);
     } catch (Exception error) {
-      if (carrier.runsAgainAfterError(error)) {
-        return executeAgain();
+      if (awaitsHooks && result != null && confirmInPool()) {
+        throw error; // It is a hook's, so no rule may take it for a rollback.
       }
       if (result != null) {
         return judgeCommit(error);
@@ -81,11 +78,7 @@ class Transaction extends Step {
       throw Failures.of("the database has not committed the step " + name
           + "; a TransactionAdapter must begin its own transaction, in the journal's database");
     }
-    if (awaitsOuterCommit) {
-      report.started(name, recorder.attempt(), null);
-      laterRecording.accept(result);
-    }
-    return new StoredOutcome(result, null);
+    return new StoredOutcome(awaitsHooks ? recorder.storeResult(name, result) : result, null);
   }
 
   Duration idleTimeout() {
@@ -109,7 +102,10 @@ class Transaction extends Step {
   void checkReturned() {}
 
   void record(Session session, Map<String, Object> values, boolean mayBeRead) {
-    if (!session.changes(mayBeRead ? Variants.RECORD_PROVEN : Statements.RECORD, values)) {
+    boolean hasRow = awaitsHooks
+        ? !session.query(Statements.CONFIRM, values, row -> true).isEmpty()
+        : session.changes(mayBeRead ? Variants.RECORD_PROVEN : Statements.RECORD, values);
+    if (!hasRow) {
       throw Failures.of("the transaction of step " + name + " has ended before its work,"
           + " as it does after a deadlock; the work must not catch that error");
     }
@@ -137,13 +133,6 @@ class Transaction extends Step {
         error, Stream.concat(ErrorPolicy.causes(error).stream(), host.translations(error)));
   }
 
-  private StoredOutcome executeAgain() throws Exception {
-    isEntered = false;
-    result = null;
-    workError = null;
-    return execute();
-  }
-
   private void transactWithJdbc(Consumer<Connection> step) throws SQLException {
     try (Borrowed borrowed = new Borrowed(journal.transactionPool(), false)) {
       try {
@@ -162,7 +151,7 @@ class Transaction extends Step {
   private void commit(Session session) throws SQLException {
     if (recorder == null || session.isMySql()) {
       session.connection().commit();
-      isConfirmed = !awaitsOuterCommit;
+      isConfirmed = true;
     } else {
       isConfirmed = accept(session.commitAndQuery(confirmation(), recorder.step(name, Map.of())));
     }
@@ -175,11 +164,14 @@ class Transaction extends Step {
   }
 
   private String confirmation() {
-    return awaitsOuterCommit ? Statements.CONFIRM : Variants.CONFIRM_RESULT;
+    return awaitsHooks ? Statements.CONFIRM : Variants.CONFIRM_RESULT;
   }
 
   private boolean accept(List<String> confirmedKinds) {
     confirmedKinds.forEach(confirmed -> storedKind = confirmed);
+    if (awaitsHooks && !confirmedKinds.isEmpty()) {
+      report.started(name, recorder.attempt(), null);
+    }
     return !confirmedKinds.isEmpty();
   }
 
@@ -270,19 +262,20 @@ class Transaction extends Step {
     boolean isContained = watch == null || watch.review();
 
     String encoded = encode(value);
-    laterRecording = recorder == null ? null : carrier.laterRecording().orElse(null);
-    awaitsOuterCommit = laterRecording != null;
     if (unrecordable != null) {
       throw unrecordable;
     } else if (recorder != null && recorder.isFinished()) {
       throw Failures.blocked(
           name, "new", "the request was rejected, but the step would now succeed");
-    } else if (recorder == null || awaitsOuterCommit) {
+    } else if (recorder == null) {
       // If the work swallowed an error, this fails, whereas a commit could silently roll back.
       session.checkUsable();
     } else {
       boolean mayBeRead = countsWrites && isContained && !ledger.has(Ledger.Entry::isEffect);
-      record(session, recorder.step(name, Map.of("result", encoded)), mayBeRead);
+      awaitsHooks = watch != null && watch.hasHooks();
+      Map<String, Object> values = recorder.step(name, Map.of());
+      values.put("result", awaitsHooks ? null : encoded);
+      record(session, values, mayBeRead);
     }
     return encoded;
   }

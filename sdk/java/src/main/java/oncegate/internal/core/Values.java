@@ -39,6 +39,9 @@ import java.util.function.Function;
 
 /** Converts the application's payloads and results. */
 public final class Values {
+  /** The path into a cycle is as deep as the stack. */
+  private static final int PATH_MAX = 32;
+
   private final ObjectMapper results;
   private final ObjectMapper payloads;
   private final ResultTypes resultTypes;
@@ -102,15 +105,27 @@ public final class Values {
     return new RawValue(text(results, value));
   }
 
-  /** Like {@link #encode}, but throws a {@link Failure} if the work may not have happened. */
+  /** Like {@link #encode}, but also refuses deferred work. Its exception names the member. */
   public RawValue encodeResult(Object result) {
-    DeferredWork.checkNotFuture(result);
     try {
-      return new RawValue(text(deferred.refusingMapper(), result));
-    } catch (IllegalArgumentException error) {
-      deferred.checkFailedEncoding(result, error);
-      throw error;
+      return new RawValue(new String(deferred.refusingMapper().writeValueAsBytes(result), UTF_8));
+    } catch (IOException | RuntimeException | StackOverflowError error) {
+      String reason = error instanceof JsonMappingException own
+          ? own.getOriginalMessage()
+          : error.toString();
+      throw new IllegalArgumentException(
+          pathOf(error) + " cannot be stored as JSON: " + reason, error);
     }
+  }
+
+  private static String pathOf(Throwable error) {
+    if (!(error instanceof JsonMappingException located)) {
+      return "result";
+    }
+    return located.getPath().stream()
+        .limit(PATH_MAX)
+        .map(it -> it.getFieldName() == null ? "[" + it.getIndex() + "]" : "." + it.getFieldName())
+        .reduce("result", String::concat);
   }
 
   public <T> T decode(byte[] json, Type type) {

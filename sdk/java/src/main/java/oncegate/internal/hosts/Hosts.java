@@ -29,6 +29,11 @@ public class Hosts implements Host {
   }
 
   @Override
+  public boolean isTimeout(Class<?> type) {
+    return Timeouts.isClassOf(type);
+  }
+
+  @Override
   public Answer failed(Throwable error) {
     return Denial.failed(error);
   }
@@ -97,6 +102,7 @@ public class Hosts implements Host {
 
   @Override
   public boolean mayRollBack() {
-    return Spring.isUndecided() && !Spring.isReadOnly();
+    return Spring.isUndecided() && !Spring.isReadOnly() && !Spring.isOfTest()
+        && !Spring.isAfterCommit();
   }
 }

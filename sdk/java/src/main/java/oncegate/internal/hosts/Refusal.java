@@ -12,18 +12,14 @@ import oncegate.internal.core.Header;
 
 /** Why a request with a required journal does not reach the application. */
 public enum Refusal {
-  ROUTE(404, "the route is not listed; add it to the JournalValve or to oncegate.journal.routes"),
-  POSITION(500, "behind a gateway of 0.6.0, the JournalValve must be the engine's first, because"
-      + " the prefix would hide the path from whatever routes or authorizes before it"),
-  HEADER(404, "the path has the journal's prefix, but no Idempotency-Journal header that allows it"
+  ROUTE("the route is not listed; add it to the JournalValve or to oncegate.journal.routes"),
+  HEADER("the path has the journal's prefix, but no Idempotency-Journal header that allows it"
       + " has arrived; check the proxies and filters behind the gateway"),
-  PREFIX(404, "the path lacks the journal's prefix; a proxy behind the gateway must keep it");
+  PREFIX("the path lacks the journal's prefix; a proxy behind the gateway must keep it");
 
-  private final int status;
   private final String explanation;
 
-  Refusal(int status, String reason) {
-    this.status = status;
+  Refusal(String reason) {
     explanation = "a request with a required journal is refused: " + reason;
   }
 
@@ -33,6 +29,6 @@ public enum Refusal {
     Headers headers = new Headers(Map.of(
         "content-type", List.of("text/plain; charset=utf-8"),
         Header.NAME, List.of(marker)));
-    new Response(status, headers, (explanation + "\n").getBytes(UTF_8)).send(response);
+    new Response(404, headers, (explanation + "\n").getBytes(UTF_8)).send(response);
   }
 }

@@ -25,7 +25,7 @@ public final class Spring {
   private static final Class<?> HOLDER = find("jdbc.datasource.ConnectionHolder");
   private static final Class<?> PROXY = find("jdbc.datasource.TransactionAwareDataSourceProxy");
   private static final Class<?> REQUESTS = find("web.context.request.RequestContextHolder");
-  private static final int STATUS_COMMITTED = 0;
+  private static final Class<?> TEST = find("test.context.transaction.TestTransaction");
   private static final int SCOPE_REQUEST = 0;
   private static final int MYSQL_DUPLICATE = 1062;
 
@@ -43,6 +43,20 @@ public final class Spring {
   /** Unlike {@link #isInTransaction}, this is false in the listeners of one that has ended. */
   static boolean isUndecided() {
     return isInTransaction() && (Boolean) call(STATE, "isSynchronizationActive");
+  }
+
+  /** Returns whether Spring's test framework has begun the transaction, to roll it back. */
+  static boolean isOfTest() {
+    return TEST != null && (Boolean) call(TEST, "isActive");
+  }
+
+  /** In afterCommit, only the stack shows that the transaction is over and no other has begun. */
+  static boolean isAfterCommit() {
+    return StackWalker.getInstance().walk(frames -> frames
+        .filter(frame -> frame.getClassName().startsWith("org.springframework.transaction."))
+        .findFirst()
+        .filter(frame -> frame.getMethodName().equals("invokeAfterCommit"))
+        .isPresent());
   }
 
   static boolean isReadOnly() {
@@ -92,12 +106,12 @@ public final class Spring {
   }
 
   /** Returns the holders of this thread's connections and sessions, by their sources. */
-  public static Map<?, ?> resources() {
+  static Map<?, ?> resources() {
     return STATE == null ? Map.of() : (Map<?, ?>) call(STATE, "getResourceMap");
   }
 
   /** Returns the sources from which Spring holds a connection for this thread. */
-  public static List<?> sourcesInUse() {
+  static List<?> sourcesInUse() {
     // A SingleConnectionDataSource only wraps a connection, such as the step's.
     return resources().keySet().stream()
         .filter(DataSource.class::isInstance)
@@ -139,11 +153,8 @@ public final class Spring {
     return previous;
   }
 
-  /** Observes an undecided transaction. The second action learns whether it has committed. */
-  public static void onCompletion(Runnable beforeCommit, Consumer<Boolean> ended) {
-    listen(0, Map.of(
-        "beforeCommit", arguments -> beforeCommit.run(),
-        "afterCompletion", arguments -> ended.accept(arguments[0].equals(STATUS_COMMITTED))));
+  static void onCompletion(Runnable action) {
+    listen(0, Map.of("afterCompletion", arguments -> action.run()));
   }
 
   /** The action comes before every other listener, so that it can still refuse by throwing. */

@@ -9,22 +9,16 @@ import oncegate.internal.core.Step;
 import oncegate.internal.core.Store;
 
 /** Runs a transaction step in one of Spring's transactions, if the application has them. */
-public class SpringCarrier implements Carrier {
-  public static final String REMEDY = "remove @Transactional from the handler, write only in"
+final class SpringCarrier implements Carrier {
+  static final String REMEDY = "remove @Transactional from the handler, write only in"
       + " transaction steps, and set Journal.transactions";
 
-  protected final Step step;
-  /** Whether a transaction of Spring's was open before the step. */
-  protected final boolean isEnclosed;
-  /** Whether the JdbcTemplates of the journal's source join the step, without an adapter. */
-  protected boolean isShared;
+  private final Step step;
   private final Store journal;
 
-  protected SpringCarrier(Step step) {
+  SpringCarrier(Step step) {
     this.step = step;
     journal = step.journal;
-    isEnclosed = journal.adapter() == null && Spring.isUndecided();
-    isShared = journal.adapter() == null && Spring.HAS_ONLY_JDBC && !isEnclosed;
   }
 
   @Override
@@ -35,7 +29,7 @@ public class SpringCarrier implements Carrier {
     if (journal.adapter() != null) {
       return Optional.of(journal.adapter());
     }
-    if (isShared) {
+    if (Spring.HAS_ONLY_JDBC) { // The JdbcTemplates of the journal's source join the step.
       return Optional.of(work -> Spring.transact(journal.transactionPool().source(), work));
     }
     if (Spring.HAS_ORM) {
@@ -47,7 +41,7 @@ public class SpringCarrier implements Carrier {
 
   @Override
   public Watch watch() {
-    return Spring.isUndecided() && !isEnclosed ? new SpringWatch(step) : null;
+    return Spring.isUndecided() ? new SpringWatch(step) : null;
   }
 
   @Override
@@ -57,7 +51,7 @@ public class SpringCarrier implements Carrier {
 
   @Override
   public void checkMayHaveCalls() {
-    if (isEnclosed || journal.adapter() == null && Spring.HAS_ORM) {
+    if (journal.adapter() == null && Spring.HAS_ORM) {
       throw Failures.of("step " + step.name + ": Spring's writes would not commit with the"
           + " step; use the Spring Boot starter, or " + REMEDY);
     }

@@ -25,7 +25,6 @@ final class SpringWatch implements Carrier.Watch {
   private final Step step;
   private List<?> earlierListeners;
   private boolean hasEnded;
-  private boolean hasSuspended;
   private Failure refusal;
   /** Spring's own holder of the step's connection, while no transaction may join the step. */
   private Object hiddenHolder;
@@ -59,7 +58,7 @@ final class SpringWatch implements Carrier.Watch {
 
   @Override
   public void onCompletion(Runnable action) {
-    Spring.onCompletion(() -> {}, isCommitted -> action.run());
+    Spring.onCompletion(action);
   }
 
   @Override
@@ -101,13 +100,18 @@ final class SpringWatch implements Carrier.Watch {
           + " commit with the step; give Journal.transactions the manager of that source");
     }
 
+    return !hasOtherSource && addedListeners().isEmpty() && !Jpa.hidesManagers();
+  }
+
+  @Override
+  public boolean hasHooks() {
+    return addedListeners().stream().anyMatch(SpringWatch::actsAfterCommit);
+  }
+
+  private List<?> addedListeners() {
     List<?> added = new ArrayList<>(Spring.listeners());
     added.removeAll(earlierListeners);
-    if (added.stream().anyMatch(SpringWatch::actsAfterCommit)) {
-      step.warn("after-commit", "a crash after the commit skips the work's transactional listeners,"
-          + " because a recorded step does not run again; write to an outbox in the step instead");
-    }
-    return !hasSuspended && !hasOtherSource && added.isEmpty() && !Jpa.hidesManagers();
+    return added;
   }
 
   /** The work may have caught the refusal, and would then go on without that write. */
@@ -136,19 +140,18 @@ final class SpringWatch implements Carrier.Watch {
       return;
     }
     if (hiddenHolder != null) {
-      refusal = Failures.of("step " + step.name + ": " + JOINED);
-      throw refusal;
+      refuse(JOINED);
     }
     if (adapter == null) {
-      checkSuspension();
+      refuse(SEPARATE);
     } else {
-      adapter.checkSuspension(this::checkSuspension);
+      adapter.checkSuspension(() -> refuse(SEPARATE));
     }
   }
 
-  private void checkSuspension() {
-    hasSuspended = true;
-    refuseOrWarn("requires-new", SEPARATE);
+  private void refuse(String problem) {
+    refusal = Failures.of("step " + step.name + ": " + problem);
+    throw refusal;
   }
 
   private void refuseOrWarn(String code, String problem) {
