@@ -298,8 +298,9 @@ def respond_through_a_timeout(endpoints, key, timeout, outer_send):
 def test_timeout_waits_for_the_commit_of_an_outer_send(cluster, engine, key, timeout):
     async def commit():
         database = create_async_engine(engine.url.set(drivername="sqlite+aiosqlite"))
-        with anyio.move_on_after(0.01):  # The layer's own limits still work.
-            await anyio.sleep_forever()
+        if timeout == "anyio":
+            with anyio.move_on_after(0.01):  # The layer's own limit still works.
+                await anyio.sleep_forever()
         async with AsyncSession(database) as session:
             session.add(Payment())
             await session.commit()

@@ -96,7 +96,7 @@ def test_a_rule_that_names_a_timeout_makes_it_final(
 ) -> None:
     for work in (raising(error), pytest.fail):
         attempt = journal.begin(HEADER)
-        with pytest.raises(type(error)):
+        with pytest.raises(FinalError, match=type(error).__name__):
             attempt.call("lookup", work, final_on=rule)
         attempt.transaction("save", lambda _: None)
         assert attempt.finish(201) == "complete"
@@ -130,7 +130,7 @@ def test_a_named_timeout_of_asyncio_is_final(tmp_path: Path) -> None:
         journal = AsyncJournal(engine)
         await journal.create_tables()
         attempt = await journal.begin(HEADER)
-        with suppress(TimeoutError):
+        with suppress(FinalError):
             await attempt.call("lookup", look_up, final_on=TimeoutError)
         marker = await attempt.finish(201)
         await engine.dispose()
