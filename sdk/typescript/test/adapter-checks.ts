@@ -8,6 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { FinalError } from "oncegate";
 import * as oncegate from "oncegate/journal";
 import { type Attempt, isConstraintViolation, Journal, JournalError } from "oncegate/journal";
+import type { EntityManager } from "typeorm";
 
 import { type Library, open } from "./libraries.js";
 import { gate, newHeader } from "./support.js";
@@ -284,6 +285,43 @@ async function isolationIsTheHandlers(library: Library): Promise<void> {
   }
 }
 
+async function noSuccessWithoutTheAfterCommitHook(library: Library): Promise<void> {
+  const { subscribers } = (library.root as EntityManager).connection;
+  for (const withCalls of [false, true]) {
+    for (const fate of ["returns", "throws", "stalls"]) {
+      const header = newHeader();
+      const row = newRow();
+      const reached = gate();
+      const mayReturn = gate();
+      let hooks = 0;
+      subscribers.push({
+        async afterTransactionCommit(): Promise<void> {
+          hooks++;
+          reached.open();
+          if (fate === "throws") throw new RangeError();
+          if (fate === "stalls") await mayReturn.opened;
+        },
+      });
+      const save = async (): Promise<string> => {
+        const attempt = await begin(library, header);
+        const work = async (db: unknown): Promise<void> => void (await library.insert(db, row));
+        await attempt.transaction("save", work, { withCalls }).catch(() => undefined);
+        return String(await attempt.finish(201));
+      };
+
+      const first = save();
+      await (fate === "stalls" ? reached.opened : first);
+      const resent = await save();
+      mayReturn.open();
+      await first;
+      subscribers.pop();
+      const expected = fate === "returns" ? "complete" : 'blocked; step="save"';
+      assert.deepEqual([resent, hooks, await rowsOf(row)], [expected, 1, 1]);
+      if (fate === "stalls") assert.equal(await save(), "complete");
+    }
+  }
+}
+
 async function prismaTimeoutRollsBack(library: Library): Promise<void> {
   const row = newRow();
   const source = oncegate.prismaAdapter(library.root as never, { timeout: 1000 });
@@ -322,6 +360,7 @@ const CHECKS: [(it: Library, name: string) => Promise<void>, string[]][] = [
   [rollbackKeepsTheCalls, []],
   [onlyALostWriteBlocks, []],
   [isolationIsTheHandlers, ["pg"]],
+  [noSuccessWithoutTheAfterCommitHook, names.filter((name) => name !== "typeorm")],
   [prismaTimeoutRollsBack, names.filter((name) => !isMysql || name !== "prisma")],
   [sessionsAreRestored, unlessMysql],
 ];

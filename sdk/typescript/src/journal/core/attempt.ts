@@ -308,8 +308,8 @@ export class Attempt<C = Connection> {
     for (const hook of database.afterCommitHooks) {
       report.warn(
         "after-commit",
-        `a crash just after a step's commit skips the subscriber ${hook}, because a recorded ` +
-          "step does not run again; write to an outbox in the step instead",
+        `a crash just after a step's commit would skip the subscriber ${hook}, and so blocks ` +
+          "the request; write to an outbox in the step instead",
       );
     }
 

@@ -190,7 +190,7 @@ export class Recorder {
   }
 
   /** Returns the first result to be recorded. */
-  async record(step: Step, result: string): Promise<Outcome> {
+  async record(step: Step, result: string): Promise<{ result: string }> {
     if (!(await this.#count(step, sql.RECORD, { result }))) {
       const values = this.valuesOf(step);
       const [first] = await this.#pool(step).rows<{ result: string | null }>(sql.RESULT, values);

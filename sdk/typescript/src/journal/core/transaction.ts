@@ -42,6 +42,8 @@ export class RecordedTransaction<C> {
   readonly #isGuarded: boolean;
   /** Whether PostgreSQL is asked to prove that the work wrote nothing. */
   readonly #isProving: boolean;
+  /** The result waits for after-commit hooks, so that a later attempt blocks if one was lost. */
+  readonly #isDeferred: boolean;
   #confirmedKind?: StepKind;
 
   constructor(
@@ -55,6 +57,7 @@ export class RecordedTransaction<C> {
     const values = recorder.valuesOf(work.step);
     this.#values = this.#isGuarded ? { ...values, ...selfContained(values.mark) } : values;
     this.#isProving = this.#isPostgres && recorder.needsProof && !database.hasCommitHooks;
+    this.#isDeferred = database.afterCommitHooks.length > 0;
   }
 
   /** Returns the result once it is known to be committed. */
@@ -68,15 +71,16 @@ export class RecordedTransaction<C> {
       if (hasStart) await this.#start(session);
       const result = await perform(db);
       if (!isOpen) throw blocked("new", "an earlier attempt rejected the request", step.name);
-      await this.#record(session, result);
+      await this.#record(session, this.#isDeferred ? null : result);
       return result;
     };
     const result = await this.database
       .transact({ ...step, limit, mayBatch: true }, body)
       .catch((error: unknown) => this.#explain(error));
 
-    this.recorder.note(step, { result, kind: this.#confirmedKind ?? (await this.#confirm()) });
-    return result;
+    const kind = this.#confirmedKind ?? (await this.#confirm());
+    this.recorder.note(step, { result: this.#isDeferred ? null : result, kind });
+    return this.#isDeferred ? (await this.recorder.record(step, result)).result : result;
   }
 
   /** A step with calls only leaves a mark, because they need the lock that `start` takes. */
@@ -93,7 +97,7 @@ export class RecordedTransaction<C> {
     if (step.withCalls && !this.#isPostgres) await this.recorder.checkHolder();
   }
 
-  async #record(session: Session, result: string): Promise<void> {
+  async #record(session: Session, result: string | null): Promise<void> {
     const { step, hasOutsideEffect } = this.work;
     const plain = step.withCalls ? sql.FENCE : sql.RECORD;
     const mayBeRead = this.#isProving && this.recorder.needsProof && !hasOutsideEffect;
