@@ -114,10 +114,15 @@ function lossOf(value: unknown): string | undefined {
   }
   if (isLazy(value)) return "an iterator, a stream or an Observable; read it inside the work";
 
-  const hidesMessage =
-    tagOf(value) === "Error" && (value as Error).message && !Object.keys(value).includes("message");
-  if (!hidesMessage && !isOpaque(value)) return undefined;
+  if (!hidesContent(value)) return undefined;
   return `an instance of ${value.constructor?.name || tagOf(value)}, whose content would vanish`;
+}
+
+function hidesContent(value: object): boolean {
+  // The response of node-fetch has a few public settings.
+  if (tagOf(value) === "Response" || isOpaque(value)) return true;
+  const hasMessage = tagOf(value) === "Error" && Boolean((value as Error).message);
+  return hasMessage && !Object.keys(value).includes("message");
 }
 
 function isLazy(value: object): boolean {

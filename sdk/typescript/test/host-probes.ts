@@ -126,7 +126,8 @@ const wrote: Probe = async (name, situation) => {
   const read = (db: unknown): PromiseLike<unknown> =>
     name === "prisma" ? Object(db).$queryRawUnsafe(select) : library.raw(db, select);
   const checkout = async (db: unknown): Promise<void> => {
-    await library.raw(db, insert); // This write is the transaction's own.
+    // This write is the transaction's own. Without Knex's events, it would be refused as stray.
+    if (name !== "knex" || situation !== "changed") await library.raw(db, insert);
     const charge = async (): Promise<void> => {
       if (situation === "write") await library.raw(db, insert);
       else await read(db);

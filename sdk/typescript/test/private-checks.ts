@@ -79,6 +79,7 @@ test("pg with another form of rows gets no custom query after the probe", async 
 const POSTGRES_CHANGES: Record<string, (unsafe: Method) => object> = {
   options: () => ({ options: undefined }),
   onexecute: (unsafe) => ({ unsafe: (text: string, values: unknown) => unsafe(text, values) }),
+  queries: (unsafe) => ({ unsafe: async (...args: unknown[]) => await unsafe(...args) }),
   "state.pid": (unsafe) => ({
     unsafe: async (...args: unknown[]) =>
       Object.assign((await unsafe(...args)) as object, { state: {} }),
@@ -89,8 +90,9 @@ for (const [part, change] of Object.entries(POSTGRES_CHANGES)) {
     const sql = postgres(pooled, { prepare: false });
     context.after(() => sql.end());
     // The driver itself still needs these parts, so only the adapter sees the change.
-    const adapter = postgresAdapter({ ...sql, ...change(sql.unsafe as Method) });
-    assert.match(await pay(adapter), RegExp(`this version of postgres.js's ${part}`));
+    const changed = { ...sql, ...change(sql.unsafe as Method) };
+    const warnings = await warningsOf(() => pay(postgresAdapter(changed)));
+    assert.match(warnings, RegExp(`this version of postgres.js's ${part}`));
   });
 }
 

@@ -105,6 +105,7 @@ const REFUSED: Record<string, () => unknown> = {
   "a map": () => ({ id: 1, totals: new Map([["a", 1]]) }),
   "a set": () => new Set([1]),
   "a response": () => new Response("paid"),
+  "a response with public settings": () => Object.assign(new Response("paid"), { size: 0 }),
   "an error": () => ({ id: 1, error: new Error("declined") }),
   "an instance with only getters": () => new Amount(),
   "NaN": () => ({ cents: NaN }),
