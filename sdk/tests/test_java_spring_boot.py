@@ -107,7 +107,8 @@ class Order:
         """Plays the gateway, and returns the report with the status."""
         header = f'"{self.id}"; since={self.since}; digest="d"; retention={DAY}; provider={DAY}'
         pinned = f'; database="{self.shop.pin}"'
-        headers = {"idempotency-journal": f"{header}; required{pinned}; verify{extra}"}
+        entry = "" if "entry=" in extra else "; entry=known"
+        headers = {"idempotency-journal": f"{header}; required{pinned}; verify{entry}{extra}"}
         url = (base or f"{self.shop.main.url}{PREFIX}/store") + f"{path}?id={self.id}"
         self.response = fetch("POST", url, json=self.body, headers=headers | login(user))
         report = decoded((marker(self.response) or "").replace(pinned, ""))
