@@ -166,17 +166,15 @@ export class Client {
     options: JobOptions = {},
   ): Promise<PromiseSettledResult<Outcome<unknown>>[]> {
     const { running } = this.protocol;
-    if (running.refuses) return items.map(() => ({ status: "rejected", reason: closedError() }));
-
+    const { isNested } = running;
     const { send, idle } = batched(this.protocol.send);
     // The halted items of a batch never end, so its own shutdown waits only for their release.
     const pacer = new Pacer(idle, () => drain(this.protocol));
     const protocol = { ...this.protocol, send, pacer };
     const outcomes: PromiseSettledResult<Outcome<unknown>>[] = [];
 
-    // All chunks are one execution, so that `close` also waits for the later ones.
     await running.track(async () => {
-      while (outcomes.length < items.length) {
+      while (outcomes.length < items.length && (isNested || !running.isClosed)) {
         const chunk = items.slice(outcomes.length, outcomes.length + BATCH_ITEMS_MAX);
         const shared = { ...options, journal: options.journal && declaredOnce(options.journal) };
         const run = async ({ key, payload }: (typeof chunk)[number]): Promise<Outcome<unknown>> => {
@@ -187,6 +185,9 @@ export class Client {
         outcomes.push(...(await Promise.allSettled(chunk.map(run))));
       }
     });
+    while (outcomes.length < items.length) {
+      outcomes.push({ status: "rejected", reason: closedError() });
+    }
     for (const outcome of outcomes) if (outcome.status === "rejected") consume(outcome.reason);
     return outcomes;
   }

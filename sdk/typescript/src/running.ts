@@ -39,11 +39,14 @@ export class Running {
   readonly #executions = new Set<Execution>();
   isClosed = false;
 
+  /** Whether the caller is running work. Without a storage, any caller may be. */
+  get isNested(): boolean {
+    return enclosing ? liveEnclosing().length > 0 : activeCount > 0;
+  }
+
   /** Whether the caller must start no execution. Running work may need one in order to finish. */
   get refuses(): boolean {
-    // Without a storage, any caller may be running work.
-    const mayBeNested = enclosing ? liveEnclosing().length > 0 : activeCount > 0;
-    return this.isClosed && !mayBeNested;
+    return this.isClosed && !this.isNested;
   }
 
   /** A server's own shutdown does not wait for a request whose client has left, so `close` must. */

@@ -372,15 +372,25 @@ test("a run inside a transaction step must declare that it writes nothing there"
   assert.equal(await attempt.transaction("save", () => run({ outsideTransaction: true })), "paid");
 });
 
-test("close waits for every chunk of a batch", { timeout: 60_000 }, async () => {
+test("close waits for the claimed items of a batch", { timeout: 60_000 }, async () => {
   const client = new Client(endpoint, { apiKey: "dev", requestTimeoutMs: 30_000 });
   const items = Array.from({ length: 257 }, () => ({ key: randomUUID(), payload: 1 }));
   let runs = 0;
   const batch = client.runBatch("jobs", items, () => ++runs);
 
   await client.close();
-  assert.equal(runs, items.length);
-  await batch;
+  assert.equal(runs, 256);
+  const last = (await batch).at(-1);
+  assert.ok(last?.status === "rejected" && last.reason instanceof UnavailableError);
+});
+
+test("running work may start a batch on a closed client", async () => {
+  const client = clientWith();
+  const outcomes = await client.run("jobs", randomUUID(), 1, async () => {
+    await client.close();
+    return client.runBatch("jobs", [{ key: randomUUID(), payload: 1 }], () => "paid");
+  });
+  assert.deepEqual(outcomes, [{ status: "fulfilled", value: "paid" }]);
 });
 
 test("close inside work or a handler waits only for other work", async (context) => {
