@@ -8,7 +8,6 @@ import sys
 from contextlib import closing
 
 import pytest
-
 from databases import Relay, Servers, query
 from harness import APP, EXHAUSTIVE, HERE, TIMEOUT, Cluster
 from journal_harness import CHARGE, SAVE, Application, Control, RequiredRequest, create_database
