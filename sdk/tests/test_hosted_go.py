@@ -77,5 +77,5 @@ def test_call_that_a_timeout_cancels_is_not_repeated(start_host, name):
 
 
 @on_demand
-def test_gins_timeout_inside_needs_the_line_of_policy(start_host):
-    assert start_host([APPLICATION, "gin-inside"]).timeout(has_layer=True).effects == 2
+def test_gins_timeout_inside_is_unknown_by_default(start_host):
+    assert start_host([APPLICATION, "gin-inside"]).timeout(has_layer=True) == LEFT_UNKNOWN

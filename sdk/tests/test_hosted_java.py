@@ -88,11 +88,11 @@ def test_lazy_hibernate_list_in_a_result_credits_once(databases: Servers) -> Non
     assert deliveries == ["Serialization", "Indeterminate", "Indeterminate"]
 
 
-def test_or_timeout_needs_the_line_of_policy(start_host):
-    assert start_host(spring("--style=or-timeout")).timeout(has_layer=True).effects == 2
+def test_or_timeout_is_unknown_by_default(start_host):
+    assert start_host(spring("--style=or-timeout")).timeout(has_layer=True) == LEFT_UNKNOWN
 
 
-def test_async_timeout_behind_the_gateway_needs_the_line_of_policy(start_host, tmp_path):
+def test_async_timeout_behind_the_gateway_is_unknown_by_default(start_host, tmp_path):
     host = start_host(spring(*ASYNC, "--middleware=false"))
     gateway = Cluster(tmp_path, host.url, 1)
 
@@ -103,7 +103,7 @@ def test_async_timeout_behind_the_gateway_needs_the_line_of_policy(start_host, t
     host.pay = pay
     try:
         gateway.start()
-        assert host.timeout(has_layer=True).effects == 2
+        assert host.timeout(has_layer=True) == LEFT_UNKNOWN
         host.path = "/money"
         assert host.timeout(has_layer=True) == LEFT_UNKNOWN
     finally:
