@@ -244,7 +244,8 @@ func TestFrameworksBeginOnlyAListedRouteOnDemand(t *testing.T) {
 	header := headerFor(t.Name())
 
 	expect(t, post("/unlisted", "Idempotency-Journal", header).status, 500)
-	expect(t, post(prefix+"/listed", "Idempotency-Journal", header+"; required; entry=known").status, 503)
+	unpinned := header + "; required; entry=known"
+	expect(t, post(prefix+"/listed", "Idempotency-Journal", unpinned).status, 503)
 	expect(t, charged.Load(), int64(0))
 	for range 2 {
 		expect(t, post("/listed", "Idempotency-Journal", header), reply{200, "complete", ""})

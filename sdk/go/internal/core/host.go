@@ -106,5 +106,5 @@ func countsAsTimeout(timedOut Answer, isNamed, isRequired bool) bool {
 	return timedOut != No
 }
 
-// countsAsFailure decides on Failed. A framework's success may stand in for a handler that panicked.
+// countsAsFailure decides on Failed. A framework's success may hide a handler's panic.
 func countsAsFailure(failed Answer) bool { return failed != No }
