@@ -22,7 +22,6 @@ from fastapi import Depends, FastAPI, Response
 from fastapi.responses import StreamingResponse
 from harness import HERE, TIMEOUT, Cluster
 from oncegate import asgi
-from oncegate._shield import finish_first
 from oncegate.asgi import IdempotencyMiddleware, Message, Receive, Scope, Send
 from oncegate.journal import Journal
 from oncegate.testing import AsyncInMemoryClient, InMemoryClient
@@ -312,6 +311,7 @@ def test_timeout_waits_for_the_commit_of_an_outer_send(cluster, engine, key, tim
 
 @pytest.mark.parametrize("timeout", ["anyio", "asyncio"])
 def test_timeout_waits_for_at_most_a_lease(cluster, key, timeout, caplog, monkeypatch):
+    finish_first = asgi.finish_first
     monkeypatch.setattr(asgi, "finish_first", lambda sending, _: finish_first(sending, 0.1))
     assert respond_through_a_timeout(cluster.endpoints, key, timeout, anyio.sleep_forever) == [201]
     assert any(key in it and "repair its rows" in it for it in warnings(caplog))
