@@ -19,7 +19,6 @@ from typing import Any
 
 import httpx
 import pytest
-
 from databases import connect, execute, query
 from harness import APP, DRIVERS, HERE, TIMEOUT, Server, wait_for
 

@@ -2,9 +2,8 @@
 
 import os
 
-import pytest
-
 import foreign_skips
+import pytest
 from databases import Servers
 from harness import TIMEOUT
 from journal_harness import (

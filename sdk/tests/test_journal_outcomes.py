@@ -8,7 +8,6 @@ from functools import partial
 
 import httpx
 import pytest
-
 from databases import query
 from harness import EXHAUSTIVE, TIMEOUT, wait_for
 from journal_harness import (

@@ -4,7 +4,6 @@ from contextlib import closing
 from urllib.parse import urlsplit
 
 import pytest
-
 from databases import Relay, Servers, query
 from harness import wait_for
 from journal_harness import (

@@ -4,7 +4,6 @@ import uuid
 from contextlib import closing
 
 import pytest
-
 from harness import DRIVERS, Driver, digest_form, run_batch
 
 PAID = {"result": "paid"}

@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 import types
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Annotated
@@ -20,6 +21,7 @@ import pytest
 import sqlalchemy
 from fastapi import Depends, FastAPI, Response
 from fastapi.responses import StreamingResponse
+from fastapi.testclient import TestClient
 from harness import HERE, TIMEOUT, Cluster
 from oncegate import asgi
 from oncegate.asgi import IdempotencyMiddleware, Message, Receive, Scope, Send
@@ -402,12 +404,25 @@ def test_close_waits_for_the_report_of_a_cancelled_request(proxy, key):
         await client.aclose()
         assert proxy.paths == ["/http", "/http/complete"]
         assert (await post(protected, key)).status_code == 503
-        client, protected = protect(app, proxy.url)
         async with client:
             assert (await post(protected, key)).text == "paid"
 
     limit = None
     asyncio.run(scenario())
+
+
+def test_each_lifespan_reopens_the_client_of_the_middleware(cluster, key):
+    @asynccontextmanager
+    async def lifespan(app):
+        yield
+        await client.aclose()
+
+    app = FastAPI(lifespan=lifespan)
+    app.post("/pay")(lambda: "paid")
+    client, protected = protect(app, cluster.endpoints)
+    for _ in range(2):
+        with TestClient(protected) as caller:
+            assert caller.post("/pay", headers={"idempotency-key": key}).json() == "paid"
 
 
 def test_close_waits_for_a_running_request(proxy, key):

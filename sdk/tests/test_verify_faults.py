@@ -62,7 +62,7 @@ TABLE = {
     "keyless provider": Row(python("keyless_provider"), says="would wait"),
     "refunds in doubt": Row(python("refunds_when_in_doubt"), None, LATE_ERROR, "after a refund"),
     "refunds if unsaved": Row(python("refunds_if_unsaved"), None, 'error in "save"', "a refund"),
-    "after commit": Row(python("after_commit"), says="would wait"),
+    "after commit": Row(python("after_commit")),
     "queue": Row(python("queues_a_task")),
     "named by row": Row(python("named_by_recorded_row")),
     "nested call": Row(python("nested_call"), policy=REQUIRED, database="postgresql"),

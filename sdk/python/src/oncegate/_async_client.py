@@ -143,6 +143,7 @@ class AsyncClient:
         await asyncio.wrap_future(_background.submit(self._close(current_owner())))
 
     async def __aenter__(self) -> Self:
+        self._protocol.reopen()
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -160,6 +160,7 @@ class Client:
             self._client._protocol.running.get().is_closed = True
 
     def __enter__(self) -> Self:
+        self._client._protocol.reopen()
         return self
 
     def __exit__(self, *_: object) -> None:

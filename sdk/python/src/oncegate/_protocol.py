@@ -63,6 +63,10 @@ class Protocol:
             await asyncio.sleep(wait)
             backoff = min(2 * backoff, 1)
 
+    def reopen(self) -> None:
+        """A host such as Mangum starts and stops its application for every request."""
+        self.running.get().is_closed = False
+
     async def drain(self, closer: object = None) -> None:
         """Give unused claims a last chance to be released. A closer also waits for running work."""
         deadline = now() + 2 * self.request_timeout

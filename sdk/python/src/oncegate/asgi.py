@@ -173,6 +173,8 @@ class IdempotencyMiddleware:
         self._routes = None if routes is None else Routes(routes)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] == "lifespan":
+            self._protocol.reopen()
         if scope["type"] != "http":
             return await self.app(scope, receive, send)
         # The server needs this header to tell whether a gateway in front waits for the marker.
