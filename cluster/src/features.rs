@@ -107,8 +107,11 @@ pub const RELEASE_0_12: u16 = 17;
 /// Adds the policy settings of release 0.13.0, and the context of a request.
 pub const RELEASE_0_13: u16 = 18;
 
+/// Adds claims that resume no journal without a pin.
+pub const PINNED_JOURNALS: u16 = 19;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = RELEASE_0_13;
+pub const SUPPORTED: u16 = PINNED_JOURNALS;
 
 /// The active version as one process knows it. Clones share it.
 #[derive(Clone, Default)]

@@ -15,6 +15,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use clap::{Args, Subcommand};
 use hdrhistogram::Histogram;
+use protocol::internal::journal::parameter;
 use tokio::net::TcpListener;
 
 use super::listen::parse_socket_addr;
@@ -242,7 +243,8 @@ pub(super) fn fresh_key() -> String {
 
 async fn serve_upstream(args: &UpstreamArgs) -> Result<(), String> {
     let app = Router::new().fallback(post(async |headers: HeaderMap| {
-        let marker = headers.contains_key(JOURNAL).then_some([(JOURNAL, "complete")]);
+        let pin = headers.get(JOURNAL).and_then(|it| parameter(it.to_str().ok()?, "database"));
+        let marker = pin.map(|pin| [(JOURNAL, format!("complete; database=\"{pin}\""))]);
         (StatusCode::CREATED, marker, r#"{"id":1}"#)
     }));
     let listener = TcpListener::bind(args.listen).await;

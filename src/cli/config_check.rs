@@ -89,7 +89,6 @@ fn check_all(args: &CheckArgs) -> Result<(), CliError> {
     if processes.iter().any(|(_, options, _)| !can_store_requests(options)) {
         diagnostics.extend(args.files.iter().filter_map(|file| missing_request_key(file)));
     }
-    diagnostics.extend(args.files.iter().filter_map(|file| unpinned_resumes(file, &processes)));
     if !args.openapi.is_empty() {
         let policies: Vec<_> = args.files.iter().filter(|it| !is_process(it)).collect();
         diagnostics.extend(check_routes(args, &policies).unwrap_or_else(|error| vec![error]));
@@ -126,23 +125,10 @@ fn missing_request_key(file: &Path) -> Option<Diagnostic> {
     policy.stores_requests().then_some(Diagnostic { severity: Severity::Warning, ..finding })
 }
 
-/// The warning for a policy that resumes without a pin, beside a process with backup replicas.
-fn unpinned_resumes(
-    file: &Path,
-    processes: &[(Process, ProcessOptions, Vec<Diagnostic>)],
-) -> Option<Diagnostic> {
-    let (policy, _) = Policy::parse(file, &read_file(file).ok()?).ok()?;
-    let message =
-        processes.iter().find_map(|(_, options, _)| options.gateway.unpinned_resumes(&policy))?;
-    let finding = Diagnostic::of_file(file, "resume-in-backup", message);
-    Some(Diagnostic { severity: Severity::Warning, ..finding })
-}
-
 /// What a valid policy relies on, and no check can confirm.
 fn assumptions(file: &Path) -> Option<Vec<String>> {
     let (policy, _) = Policy::parse(file, &read_file(file).ok()?).ok()?;
     let mut notes = policy.assumed_provider_periods();
-    notes.extend(policy.assumed_journals());
     notes.extend(refreshed_token(&policy, Rotation::Stable, "stable"));
     Some(notes)
 }
@@ -215,11 +201,14 @@ fn check(
 mod tests {
     use super::*;
 
+    const RESUMING: &str =
+        "[[operation]]\nmatch = 'POST /x'\non_unknown = 'resume'\njournal = 'always'";
+
     #[test]
     fn resuming_operation_states_its_provider_period() {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (more, period) in [("", "for 24h;"), ("downstream = [{retention = '6h'}]", "for 6h;")] {
-            let text = format!("[[operation]]\nmatch = 'POST /x'\non_unknown = 'resume'\n{more}");
+            let text = format!("{RESUMING}\n{more}");
             std::fs::write(&file, text).unwrap();
             let notes = assumptions(file.path()).unwrap();
             assert!(notes[0].contains(period), "{notes:?}");
@@ -247,8 +236,7 @@ mod tests {
     fn only_a_policy_that_stores_requests_needs_a_key() {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (more, is_warned) in [("", false), ("resume_for = '1h'", true)] {
-            let operation = "[[operation]]\nmatch = 'POST /x'\non_unknown = 'resume'";
-            std::fs::write(&file, format!("{operation}\n{more}")).unwrap();
+            std::fs::write(&file, format!("{RESUMING}\n{more}")).unwrap();
             assert_eq!(missing_request_key(file.path()).is_some(), is_warned, "{more}");
         }
     }

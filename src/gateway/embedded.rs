@@ -367,7 +367,7 @@ impl Finished<'_> {
             },
             Disposition::Unknown => Command::Unknown { name, grant, cause: Cause::Reported },
         };
-        journal::reported(store, command, self.progress.as_ref(), self.steps.as_deref())
+        journal::reported(command, self.progress.as_ref(), self.steps.as_deref())
     }
 
     fn store_policy(&self, memory: BodyMemory) -> StorePolicy {

@@ -83,6 +83,8 @@ pub(crate) struct EffectRules {
     pub(crate) derived_key: bool,
     /// Whether every downstream recognizes a retry that follows a release.
     pub(crate) deduplicated: bool,
+    /// Whether the handler has steps that nothing records, and that a retry would repeat.
+    pub(crate) lacks_journal: bool,
     pub(crate) request: RequestShape,
     /// Whether the server may have been closing its connection when it responded.
     pub(crate) is_closing: bool,
@@ -102,6 +104,15 @@ impl EffectRules {
 
     /// The effect of a response on its key.
     pub(crate) fn effect(&self, response: &ResponseParts<'_>) -> Effect {
+        let is_unforwarded =
+            || self.has_proxy && evidence::of(response) == Some(Evidence::NotExecuted);
+        match self.effect_by_protocol(response) {
+            Effect::Release if self.lacks_journal && !is_unforwarded() => Effect::Unknown,
+            effect => effect,
+        }
+    }
+
+    fn effect_by_protocol(&self, response: &ResponseParts<'_>) -> Effect {
         if is_rerouted(response.headers) {
             return if response.body.is_some() { Effect::Release } else { Effect::Unknown };
         }

@@ -4,11 +4,10 @@ mod databases;
 mod operation;
 pub(crate) mod wire;
 
-use cluster::features::{ENVELOPES, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7};
+use cluster::features::{PINNED_JOURNALS, RELEASE_0_7};
 use cluster::meta::{EndedScope, Quarantine};
 use metrics::{counter, gauge};
 use protocol::internal::Command;
-use protocol::internal::annex::QuarantineRule;
 use protocol::internal::journal::{Access, Journal, JournalClaim, Marker, Progress, Sender};
 use protocol::internal::steps::Report;
 use protocol::{Millis, RecordName, Timestamp};
@@ -32,9 +31,6 @@ const REFUSED: &str = "refused";
 
 /// The label of the marker `missing`, whose word was taken.
 const ABSENT: &str = "absent";
-
-/// The label of a library of 0.6.0 that has received an ordinary attempt.
-const NEEDS_PREFIX: &str = "needs-prefix";
 
 /// What shows that the holder of a claim would keep a required journal.
 #[derive(Clone, Copy)]
@@ -68,12 +64,7 @@ pub(super) fn claim(
     let (Some(resume), operation) = (route.settings.resume, route.settings) else {
         return Ok(None);
     };
-    let (version, access) = match operation.journal() {
-        Some(JournalDeclaration::Always) => (RELEASE_0_7, Access::Always),
-        Some(JournalDeclaration::Required) => (RELEASE_0_6, Access::Unused),
-        None => (ENVELOPES, Access::Unused),
-    };
-    if !store.supports(version) {
+    if !store.supports(RELEASE_0_7) {
         return Err(Problem::unavailable(
             "the cluster cannot resume requests until every member is upgraded; nothing was \
              executed",
@@ -83,29 +74,21 @@ pub(super) fn claim(
     let mut claim = JournalClaim::new(&store.stored_name(&name.with_home(None))?, resume.provider);
     let shared = ResumingOperation::named(&operation.name);
     shared.inherit_suspension(store, operation.former_names());
-    let has_journal = shared.with_state(store, |state| state.has_journal);
-    claim.is_suspended = has_journal == Some(false);
+    claim.is_suspended = shared.with_state(store, |state| state.has_journal == Some(false));
     claim.spans_restore = policy.precedents.of(operation).is_some_and(|it| it.keeps_journal);
-    if store.supports(RELEASE_0_6) {
-        let tenant = name.tenant().unwrap_or_default();
-        let database = |id: &str| store.database(id, &operation.name, name);
-        // A request keeps its mode, so the record may need this even if the policy does not.
-        claim.sender = Some(match proof {
-            Proof::None => Sender::Undeclared,
-            Proof::Gateway => Sender::Gateway(database(&shared.databases.hint(tenant))),
-            Proof::Declaration(id) => Sender::Declared(database(id)),
-        });
-        claim.is_required = operation.requires_journal();
-        // Backups lack what the operation has shown. The quarantine lets its unknown keys run only
-        // because a journal decides them, so no response from outside that journal may.
-        claim.has_shown_marker = has_journal.unwrap_or_else(|| {
-            let rule = quarantine::rule_under(store, policy, route, tenant);
-            claim.spans_restore && matches!(rule, Some(QuarantineRule::HoldUntilDecided { .. }))
-        });
-    }
-    if store.supports(RELEASE_0_7) {
-        claim.access = access;
-    }
+    let tenant = name.tenant().unwrap_or_default();
+    let database = |id: &str| store.database(id, &operation.name, name);
+    claim.sender = Some(match proof {
+        Proof::None => Sender::Undeclared,
+        Proof::Gateway => Sender::Gateway(database(&shared.databases.hint(tenant))),
+        Proof::Declaration(id) => Sender::Declared(database(id)),
+    });
+    claim.is_required = true;
+    claim.needs_pin = store.supports(PINNED_JOURNALS);
+    claim.access = match resume.journal {
+        JournalDeclaration::Always => Access::Always,
+        JournalDeclaration::Required => Access::Unused,
+    };
     if let Some(restored_at) = store.with_quarantine(|it, _| it.since) {
         claim.restored_until = operation.retention.until(restored_at).unwrap_or(Timestamp::MAX);
     }
@@ -138,27 +121,17 @@ pub(crate) fn note_grant(store: &Store, operation: &str, name: &RecordName, jour
 
 /// Adds the marker and its `steps` to a command that ends an attempt without storing a response.
 pub(crate) fn reported(
-    store: &Store,
     command: Command,
     progress: Option<&Progress>,
     steps: Option<&Report>,
 ) -> Command {
     let Some(progress) = progress else { return command };
-    let is_current = store.supports(RELEASE_0_6);
-    let steps = || {
-        let report = steps.filter(|_| store.supports(RELEASE_0_5))?;
-        Some(Box::new(Report { began: report.began.filter(|_| is_current), ..report.clone() }))
-    };
-    let miss = match progress {
-        Progress::Missed(miss) if store.supports(RELEASE_0_7) => Some(miss.clone()),
-        Progress::Missed(miss) if is_current => miss.for_release_0_6(),
-        _ => None,
-    };
-    if let Some(miss) = miss {
+    let steps = || steps.cloned().map(Box::new);
+    if let Progress::Missed(miss) = progress {
         return match (command, miss.is_outcome()) {
             (Command::Release { name, grant, .. }, true)
             | (Command::Unknown { name, grant, .. }, false) => {
-                Command::Miss { name, grant, miss, steps: steps() }
+                Command::Miss { name, grant, miss: miss.clone(), steps: steps() }
             }
             (command, _) => command,
         };
@@ -172,10 +145,9 @@ pub(crate) fn reported(
                 name,
                 grant,
                 marker: marker.clone(),
-                keeps_journal: *progress == Progress::RejectedAfterEffects
-                    && store.supports(RELEASE_0_5),
+                keeps_journal: *progress == Progress::RejectedAfterEffects,
                 steps: steps(),
-                starts_over: *progress == Progress::StartsOver && is_current,
+                starts_over: *progress == Progress::StartsOver,
             }
         }
         (command, _) => command,
@@ -209,7 +181,7 @@ pub(super) fn register(operation: &str) {
         background_attempts(operation, result).increment(0);
     }
     let markers = ["complete", "incomplete", "blocked", "not-begun", "wrong-database"];
-    for marker in markers.into_iter().chain([REFUSED, MISSING, ABSENT, NEEDS_PREFIX]) {
+    for marker in markers.into_iter().chain([REFUSED, MISSING, ABSENT]) {
         responses(operation, marker).increment(0);
     }
 }

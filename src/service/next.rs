@@ -132,10 +132,8 @@ pub(crate) fn handler_state(store: &Store, settings: &OperationSettings) -> Oper
         ..Operation::default()
     };
     if operation.resumes {
-        ResumingOperation::named(&settings.name).with_state(store, |state| {
-            operation.has_journal = state.has_journal;
-            operation.marked_at = state.marked_at;
-        });
+        let shared = ResumingOperation::named(&settings.name);
+        operation.has_journal = shared.with_state(store, |state| state.has_journal);
     }
     operation
 }

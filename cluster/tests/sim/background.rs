@@ -43,8 +43,6 @@ fn operation() -> Operation {
     Operation {
         resumes: true,
         has_journal: Some(true),
-        // The handler's other requests keep showing markers.
-        marked_at: Timestamp::MAX,
         stores_requests: true,
         answer_within: RESPONSE_TIMEOUT,
         lease: LEASE,

@@ -327,8 +327,10 @@ impl Run {
             Event::Upstream(News::Answered { status, disposition })
                 if self.resender.journal().is_some() =>
             {
-                let progress =
-                    Progress::of(status, (status == 201).then_some(Marker::Complete), true);
+                let progress = match status {
+                    201 => Progress::Marked(Marker::Complete),
+                    _ => Progress::Failed,
+                };
                 let disposition =
                     if progress.is_outcome() { disposition } else { Disposition::Unknown };
                 let response = News::Answered { status, disposition };

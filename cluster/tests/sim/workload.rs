@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster::Client;
 use cluster::internal::RecordClient;
 use protocol::internal::command::{Claim, ReleaseEvidence, Verdict as Decision};
-use protocol::internal::journal::JournalClaim;
+use protocol::internal::journal::{Access, Database, JournalClaim, Sender};
 use protocol::internal::lineage::Handover;
 use protocol::internal::record::{OnUnknown, RecordPolicy, Retention, State};
 use protocol::internal::{Command, Outcome, Record};
@@ -440,8 +440,14 @@ pub(super) fn claim(
         OnUnknown::Takeover { downstream_retention: DOWNSTREAM_RETENTION, by_client_key: true };
     let retention =
         if is_short(&name.key) { SHORT_RETENTION.as_millis() as u64 } else { 86_400_000 };
-    let journal =
-        JournalClaim { limits_crashes: true, ..JournalClaim::new(&record, DOWNSTREAM_RETENTION) };
+    let database = Database { id: "primary".into(), spans_restore: true, ..Database::default() };
+    let journal = JournalClaim {
+        limits_crashes: true,
+        sender: Some(Sender::Gateway(database)),
+        is_required: true,
+        access: Access::Always,
+        ..JournalClaim::new(&record, DOWNSTREAM_RETENTION)
+    };
     Ok(Claim {
         naming: 0,
         seen: node.seen(&record).map_err(|error| error.to_string())?,

@@ -37,8 +37,6 @@ pub(super) struct Delivery {
 pub(super) struct Deployment {
     /// For each replica, whether its code lacks the journal.
     pub(super) is_old: [bool; 2],
-    /// Whether middleware and workers name their database in their claims.
-    pub(super) declares_journal: bool,
     pub(super) has_shortcut: bool,
 }
 

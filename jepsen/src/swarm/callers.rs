@@ -148,8 +148,7 @@ impl Call {
     }
 
     fn declare_journal(&self, claim: &mut Value) {
-        if self.intent.route == Route::Journal && self.deployment.declares_journal && !self.is_old()
-        {
+        if self.intent.route == Route::Journal && !self.is_old() {
             let identity =
                 self.application.with_databases(|all| all.of(self.replica()).identity.clone());
             claim["journal_database"] = identity.into();

@@ -193,7 +193,6 @@ impl SwarmArgs {
                     Setting::Scoped
                     | Setting::Stored
                     | Setting::Early
-                    | Setting::Required
                     | Setting::Always
                     | Setting::ForwardAuth
                     | Setting::Expire,
@@ -220,14 +219,11 @@ impl SwarmArgs {
 
     /// Why the binary rejects a policy with this feature, if it does.
     async fn rejection(&self, feature: Feature, scratch: &Path) -> Result<Option<String>, String> {
-        let is_always = feature == Feature::Setting(Setting::Always);
-        let is_of_journal =
-            is_always || Setting::OF_JOURNAL.map(Feature::Setting).contains(&feature);
+        let is_of_journal = Setting::OF_JOURNAL.map(Feature::Setting).contains(&feature);
         let route = if is_of_journal { Route::Journal } else { Route::Host };
         let features = [feature, Feature::Route(route), Feature::Setting(Setting::Derived)];
         let mut plan = Plan { seed: 0, features: features.into(), steps: Vec::new() };
         plan.features.insert(Feature::Caller(Caller::Passthrough));
-        plan.features.extend(is_always.then_some(Feature::Setting(Setting::Required)));
         let policy =
             Policy::initial(&plan).render(&plan, SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));
         let (binary, file) = (&self.programs.binary, scratch.join("policy.toml"));

@@ -91,9 +91,7 @@ pub(super) enum Setting {
     Stored,
     /// Requests with a journal get early responses
     Early,
-    /// The journal is required
-    Required,
-    /// It is declared with "always"; in a run that upgrades, from the end of the upgrade
+    /// The journal is declared with "always"; in a run that upgrades, from the end of the upgrade
     Always,
     /// A proxy refuses some callers on the journal's path, and does not know the prefix
     PathCheck,
@@ -234,21 +232,18 @@ impl Route {
 
 impl Setting {
     /// The settings of the journal's route.
-    pub(super) const OF_JOURNAL: [Self; 4] =
-        [Self::Stored, Self::Early, Self::Required, Self::Shortcut];
+    pub(super) const OF_JOURNAL: [Self; 5] =
+        [Self::Stored, Self::Early, Self::Shortcut, Self::Always, Self::PathCheck];
 
     /// The settings of the manual's first policies.
     pub(super) const TAUGHT: [Self; 3] = [Self::Rotating, Self::ForwardAuth, Self::Expire];
-
-    /// The settings that vary a required journal.
-    pub(super) const OF_REQUIRED: [Self; 2] = [Self::Always, Self::PathCheck];
 }
 
 impl Action {
     pub(super) const REPLICA_FAULTS: [Self; 4] =
         [Self::ApiFails, Self::ReplicaFails, Self::ReplicaDrains, Self::ReplicaCrashes];
 
-    /// The events that only a required journal survives.
+    /// The events that only a journal survives.
     pub(super) const JOURNAL_FAULTS: [Self; 4] =
         [Self::OldCode, Self::MixedFleet, Self::SecondDatabase, Self::Failover];
 

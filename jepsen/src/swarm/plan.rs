@@ -38,7 +38,7 @@ impl Plan {
         let mut features = BTreeSet::from_iter(routes.into_iter().map(Feature::Route));
         features.extend(callers.into_iter().map(Feature::Caller));
         let settings = every()
-            .filter(|it| !Setting::OF_JOURNAL.contains(it) && !Setting::OF_REQUIRED.contains(it))
+            .filter(|it| !Setting::OF_JOURNAL.contains(it))
             .filter(|setting| !Setting::TAUGHT.contains(setting));
         let optional = every().map(Feature::Mishap).chain(settings.map(Feature::Setting));
         features.extend(optional.filter(|_| random.random_bool(0.5)));
@@ -47,18 +47,10 @@ impl Plan {
             let settings = Setting::OF_JOURNAL.map(Feature::Setting);
             features.extend(settings.into_iter().filter(|_| random.random_bool(0.5)));
         }
-        // Without a marker or a declaration, an early return equals a handler without a journal.
-        if !features.contains(&Feature::Setting(Setting::Required)) {
-            features.remove(&Feature::Setting(Setting::Shortcut));
-        }
         if random.random_bool(0.07) {
             actions = vec![Action::Send, Action::Grow, Action::Retry, Action::LoseDisk];
-        } else if features.contains(&Feature::Setting(Setting::Required)) {
+        } else if features.contains(&Feature::Route(Route::Journal)) {
             add_journal_faults(&mut actions, random);
-        }
-        if features.contains(&Feature::Setting(Setting::Required)) {
-            let settings = Setting::OF_REQUIRED.map(Feature::Setting);
-            features.extend(settings.into_iter().filter(|_| random.random_bool(0.5)));
         }
         // That value declares that no such code exists.
         if features.contains(&Feature::Setting(Setting::Always)) {

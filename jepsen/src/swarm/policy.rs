@@ -157,7 +157,7 @@ impl Policy {
         text.extend(
             more.iter().filter(|it| route == Route::Journal && plan.sets(it.0)).map(|it| it.1),
         );
-        if route == Route::Journal && plan.sets(Setting::Required) {
+        if route == Route::Journal {
             let is_always = plan.sets(Setting::Always) && !self.old_release;
             text += if is_always { "journal = 'always'\n" } else { "journal = 'required'\n" };
         }

@@ -11,7 +11,7 @@ use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 
 use super::databases::Databases;
-use super::feature::{Action, Route, Setting};
+use super::feature::{Action, Route};
 use super::intent::Retries;
 use super::policy::Policy;
 use super::traffic::SPREAD;
@@ -248,7 +248,7 @@ impl World {
         self.settle().await?;
 
         // In shadow mode, no request is pinned to a database.
-        if self.plan.sets(Setting::Required) && !self.policy.shadow {
+        if !self.policy.shadow {
             let operation = self.policy.name(Route::Journal);
             let body =
                 json!({ "operation": operation, "database": database, "reason": "failover" });

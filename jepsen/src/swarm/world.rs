@@ -114,11 +114,8 @@ impl World {
     pub(super) async fn new(plan: &Plan, programs: &Programs, dir: &Path) -> Result<Self, String> {
         let recorder = Arc::new(Recorder::create(&dir.join("history.ndjson")).map_err(text)?);
         let application = Arc::new(Application::new(recorder.clone()));
-        *application.deployment() = Deployment {
-            is_old: [false; 2],
-            declares_journal: plan.sets(Setting::Required),
-            has_shortcut: plan.sets(Setting::Shortcut),
-        };
+        *application.deployment() =
+            Deployment { is_old: [false; 2], has_shortcut: plan.sets(Setting::Shortcut) };
         let [api, second, _] = reserve().map_err(text)?;
         let folder = dir.canonicalize().map_err(text)?.join("cluster");
         fs::create_dir_all(folder.join("backup")).map_err(text)?;

@@ -75,6 +75,7 @@ envelope! { struct JournalClaim {
     11 @ 11 => access,
     12 @ 11 => is_unprefixable,
     13 @ 15 => clock_lag,
+    14 @ 19 => needs_pin,
 }}
 
 envelope! { struct Claim {

@@ -8,9 +8,9 @@ mod access;
 mod expiry;
 #[cfg(test)]
 pub(crate) mod fixtures;
-mod inferred;
 mod progress;
 mod required;
+mod suspension;
 
 use std::fmt;
 
@@ -18,7 +18,6 @@ use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 pub use self::access::{Access, StandIn};
-pub use self::inferred::JournalEvidence;
 pub(crate) use self::progress::is_temporary;
 pub use self::progress::{Expectation, Miss, Progress, is_success};
 pub use self::required::{Database, PREFIX, Pin, Replacement, Sender, is_database_id, origin_of};
@@ -76,9 +75,13 @@ pub struct JournalClaim {
     pub is_background: bool,
     /// Who would make the attempt. It is unset before feature version 10.
     pub sender: Option<Sender>,
-    /// Whether a new request gets a required journal.
+    /// Whether a new request gets a pin. Only claims in a stored log, or from a process of 0.12.0,
+    /// lack it.
     pub is_required: bool,
-    /// Whether the operation's latest response had a marker.
+    /// Whether a request whose journal has no pin waits for an operator. Nothing shows in which
+    /// database its steps are. It needs feature version 19.
+    pub needs_pin: bool,
+    /// Whether the operation's latest response had a marker. Only claims without a pin have it.
     pub has_shown_marker: bool,
     /// The access with which a new request starts. It is unchosen before feature version 11.
     pub access: Access,
@@ -109,6 +112,7 @@ impl JournalClaim {
             is_background: false,
             sender: None,
             is_required: false,
+            needs_pin: false,
             has_shown_marker: false,
             access: Access::Unchosen,
             is_unprefixable: false,
@@ -151,7 +155,7 @@ pub struct Journal {
     pub is_revived: bool,
     /// The handler's reports and the operators' decisions.
     pub steps: Steps,
-    /// The database of a required journal; `None` if the journal is not required.
+    /// Its database. A stored request that began without the setting `journal` has none.
     pub pin: Option<Pin>,
     /// The journal's own start time, once a report has shown that it has a step.
     pub began: Option<Timestamp>,
@@ -159,11 +163,12 @@ pub struct Journal {
     pub is_lost: bool,
     /// Whether an operator has found that no lost step stands against a rejection.
     pub(crate) allows_rejection: bool,
-    /// Whether the handler was known to keep a journal when an attempt was granted.
+    /// Whether the handler was known to keep a journal without a pin when an attempt was granted.
     pub(crate) expects_marker: bool,
     /// How many attempts have ended in an [unmarked error](Miss::UnmarkedError).
     pub(crate) unmarked_errors: u32,
-    /// When the latest of them did, unless this request has had a marker since.
+    /// When the latest of them did, unless this request has had a marker since. No rule reads it,
+    /// but every replica must store the same bytes.
     pub(crate) unmarked_at: Option<Timestamp>,
     /// Whether the key is free, but an identical retry continues this journal.
     pub(crate) awaits_retry: bool,
@@ -363,10 +368,10 @@ mod tests {
     mod access;
     mod expiry;
     mod header;
-    mod inferred;
     mod pins;
     mod progress;
     mod required;
+    mod suspension;
 
     use super::*;
 

@@ -16,7 +16,7 @@ use crate::cause::Cause;
 use crate::internal::annex::QuarantineRule;
 use crate::internal::command::Claim;
 use crate::internal::decide::{RecordStatus, standing};
-use crate::internal::journal::{Journal, JournalEvidence, Stop};
+use crate::internal::journal::{Journal, Stop};
 use crate::internal::record::{Generation, OnUnknown, Record, State};
 use crate::internal::stored::{Obstacle, StoredRequest};
 use crate::time::{Millis, Timestamp};
@@ -35,10 +35,6 @@ pub struct Operation {
     pub resumes: bool,
     /// Whether its latest response has shown a journal; `None` before the first one.
     pub has_journal: Option<bool>,
-    /// When this process last saw a marker of its handler.
-    pub marked_at: Timestamp,
-    /// Whether the request's own gateway has found that it need not wait for a later marker.
-    pub awaits_no_marker: bool,
     /// Whether the record has a former name, whose requests no longer reach the same service.
     pub is_rerouted: bool,
     /// Whether it has `resume_for`.
@@ -236,7 +232,7 @@ impl Request<'_> {
             _ if journal.steps.paused_by.is_some() => Reason::Paused,
             Some(Stop::Unjournaled) => Reason::Unjournaled,
             // No other remedy has any effect until the operation resumes again.
-            _ if !self.operation.resumes => Reason::ResumeRemoved,
+            _ if !self.operation.resumes || !journal.is_required() => Reason::ResumeRemoved,
             Some(Stop::Blocked(_)) if self.generation.cause() == Cause::Crashing => {
                 Reason::Crashing
             }
@@ -301,7 +297,9 @@ impl Request<'_> {
 
     /// The key of a rejected request is free, but an identical retry continues its journal.
     fn kept_rejection(&self) -> Option<Next> {
-        let is_continued = self.operation.resumes && !self.operation.is_rerouted;
+        let is_continued = self.operation.resumes
+            && !self.operation.is_rerouted
+            && self.generation.requires_journal();
         let retry = if is_continued { Retry::Granted } else { Retry::Refused };
         self.generation.keeps_rejection().then_some(Next::new(Reason::Rejected, None, retry))
     }
@@ -335,22 +333,21 @@ impl Operation {
         if !self.stores_requests {
             return hold(Obstacle::SettingRemoved, false);
         }
-        match generation.journal_evidence(self.has_journal, self.marked_at) {
-            JournalEvidence::Shown => None,
-            JournalEvidence::Awaited if self.awaits_no_marker => None,
-            JournalEvidence::Awaited => hold(Obstacle::NoJournal, true),
-            JournalEvidence::Lacking => hold(Obstacle::NoJournal, false),
+        match generation.journal.as_deref().filter(|journal| journal.is_required()) {
+            None => hold(Obstacle::NoJournal, false),
+            Some(journal)
+                if self.has_journal == Some(false) && !journal.may_resume_while_suspended() =>
+            {
+                hold(Obstacle::NoJournal, true)
+            }
+            Some(_) => None,
         }
     }
 
     /// The operation of a claim whose attempts are [left to the cluster](is_left_to_cluster),
     /// which requires that the handler has shown its journal.
     pub fn of_promised_claim(claim: &Claim, answer_within: Millis) -> Self {
-        Self {
-            has_journal: Some(true),
-            awaits_no_marker: true,
-            ..Self::of_claim(claim, answer_within)
-        }
+        Self { has_journal: Some(true), ..Self::of_claim(claim, answer_within) }
     }
 
     /// The operation as a client's claim shows it. A claim says only whether resuming is suspended,

@@ -12,7 +12,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::cause::Cause;
 use crate::envelope;
 use crate::internal::command::Claim;
-pub use crate::internal::journal::JournalEvidence;
 use crate::internal::lineage::AttemptOutcome;
 use crate::internal::record::{Generation, Record, State};
 use crate::lease::HolderId;

@@ -6,7 +6,7 @@
 use protocol::cause::Cause;
 use protocol::command::Grant;
 use protocol::internal::decide::{Context, RecordChange};
-use protocol::internal::journal::{Journal, JournalClaim};
+use protocol::internal::journal::{Access, Database, Journal, JournalClaim, Sender};
 use protocol::internal::record::{Generation, OnUnknown, Retention};
 use protocol::internal::{Claim, Command, Outcome, Record, RecordPolicy, decide};
 use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition, Timestamp, Token};
@@ -27,6 +27,20 @@ pub(crate) struct Cluster {
 
 pub(crate) fn name(place: usize) -> RecordName {
     RecordName::from_bytes(vec![place as u8])
+}
+
+pub(crate) const DATABASE: &str = "primary";
+
+/// A gateway's claim under `journal = "always"`, with one database.
+pub(crate) fn declared(place: usize) -> JournalClaim {
+    let database = Database { id: DATABASE.into(), spans_restore: true, ..Database::default() };
+    JournalClaim {
+        sender: Some(Sender::Gateway(database)),
+        is_required: true,
+        needs_pin: true,
+        access: Access::Always,
+        ..JournalClaim::new(&name(place), RETENTION)
+    }
 }
 
 impl Cluster {

@@ -41,8 +41,7 @@ enum Rule {
     LostSuccessReports,
     LostCallsAreReached,
     BackupKnowsDatabase,
-    ModeForLife,
-    OperationShowsMarker,
+    UnpinnedWaits,
     ReconcilerSkips,
     OperatorEndsJournal,
     CountOutlivesRecord,
@@ -55,8 +54,7 @@ enum Rule {
 /// What can happen in one run of the checker.
 #[derive(Clone, Copy)]
 struct Run {
-    is_required: bool,
-    /// Whether the required journal is declared with `"always"`.
+    /// Whether the journal is declared with `"always"`.
     is_always: bool,
     /// Whether a proxy refuses the caller on the ordinary path, and does not know the prefix.
     is_refused: bool,
@@ -78,7 +76,6 @@ impl Run {
 }
 
 const BASE: Run = Run {
-    is_required: true,
     is_always: false,
     is_refused: false,
     has_workers: false,
@@ -133,7 +130,7 @@ const WORKERS: Run = Run { has_workers: true, codes: &[Code::Journaled, Code::Ol
 const CATCH_ALL: Run =
     Run { codes: &[Code::CatchAll, Code::ProxyError], events: &[Event::Complete], ..BASE };
 const EARLY_RETURN: Run = Run { codes: &[Code::Journaled, Code::EarlyReturn], ..BASE };
-const INFERRED: Run = Run { is_required: false, events: &[Event::Lookup], ..EARLY_RETURN };
+const LOOKUP: Run = Run { events: &[Event::Lookup], ..EARLY_RETURN };
 const FAILOVER: Run = Run { events: &[Event::Failover, Event::Accept], attempts: 4, ..BASE };
 const SOLD_OUT: Run = Run {
     endings: &[Ending::Success, Ending::Crash(2), Ending::SoldOut, Ending::SoldOutPage],
@@ -145,16 +142,13 @@ const SOLD_OUT_ALWAYS: Run = Run { is_always: true, ..SOLD_OUT };
 const UNSHIPPED: Run =
     Run { endings: &[Ending::Success, Ending::Error(4), Ending::Unshipped], ..FAILOVER };
 const RESTORE: Run = Run { events: &[Event::Backup, Event::Restore, Event::Failover], ..BASE };
-const ROLLBACK: Run = Run {
-    codes: &[Code::Journaled, Code::Old],
-    events: &[Event::Unrequire, Event::Release],
-    ..BASE
-};
+const UNPINNED: Run = Run { events: &[Event::Declare], codes: &[Code::Journaled], ..FLEET };
+const UNPINNED_RELEASE: Run = Run { events: &[Event::Declare, Event::Release], ..UNPINNED };
 const ABANDON: Run =
-    Run { is_required: false, events: &[Event::Abandon, Event::Erase, Event::Expire], ..BASE };
+    Run { is_always: true, events: &[Event::Abandon, Event::Erase, Event::Expire], ..BASE };
 const COMPLETE: Run = Run { events: &[Event::Complete, Event::Forget, Event::Expire], ..BASE };
 const BEHIND: Run = Run {
-    is_required: false,
+    is_always: true,
     endings: &[Ending::Success, Ending::Error(4), Ending::Rejection],
     events: &[Event::LoseCommits, Event::Accept],
     attempts: 4,
@@ -224,13 +218,14 @@ fn invariants_hold() {
         WORKERS,
         CATCH_ALL,
         EARLY_RETURN,
-        INFERRED,
+        LOOKUP,
         FAILOVER,
         SOLD_OUT,
         SOLD_OUT_ALWAYS,
         UNSHIPPED,
         RESTORE,
-        ROLLBACK,
+        UNPINNED,
+        UNPINNED_RELEASE,
         ABANDON,
         COMPLETE,
         BEHIND,
@@ -263,16 +258,15 @@ fn violation_is_found_without_each_rule() {
         (Rule::UnmarkedIsNotStored, FLEET, REJECTION),
         (Rule::UnmarkedSuccessStops, CATCH_ALL, AT_MOST_ONCE),
         (Rule::NeedsComplete, EARLY_RETURN, SUCCESS),
-        (Rule::NeedsComplete, INFERRED, SUCCESS),
-        (Rule::OperationShowsMarker, INFERRED, SUCCESS),
-        (Rule::ReconcilerSkips, INFERRED, SUCCESS),
+        (Rule::ReconcilerSkips, LOOKUP, SUCCESS),
         (Rule::LostAdoptsCalls, FAILOVER, AT_MOST_ONCE),
         (Rule::LostRejectionWaits, SOLD_OUT_ALWAYS, REJECTION),
         (Rule::LostSuccessReports, SOLD_OUT_ALWAYS, REJECTION),
         (Rule::LostCallsAreReached, UNSHIPPED, REJECTION),
         (Rule::LostKeepsBegan, BEHIND, AT_MOST_ONCE),
         (Rule::BackupKnowsDatabase, RESTORE, AT_MOST_ONCE),
-        (Rule::ModeForLife, ROLLBACK, AT_MOST_ONCE),
+        (Rule::UnpinnedWaits, UNPINNED, AT_MOST_ONCE),
+        (Rule::UnpinnedWaits, UNPINNED_RELEASE, AT_MOST_ONCE),
         (Rule::OperatorEndsJournal, ABANDON, SUCCESS),
         (Rule::OperatorEndsJournal, COMPLETE, SUCCESS),
         (Rule::CountOutlivesRecord, ABANDON, SUCCESS),

@@ -9,15 +9,16 @@ use protocol::internal::command::Verdict;
 use protocol::internal::decide::{Context, RecordChange};
 use protocol::internal::journal::{JournalClaim, Marker};
 use protocol::internal::lineage::Handover;
+use protocol::internal::next::Operation;
 use protocol::internal::record::{Generation, OnUnknown, Retention, State};
 use protocol::internal::steps::{Report, Steering};
-use protocol::internal::stored::{JournalEvidence, Obstacle, Sealed, StoredRequest};
+use protocol::internal::stored::{Obstacle, Sealed, StoredRequest};
 use protocol::internal::{Claim, Command, Outcome, Record, RecordPolicy, ReleaseEvidence, decide};
 use protocol::response::{StoredBody, StoredResponse};
 use protocol::{Fence, Fingerprint, HolderId, Millis, ShardPosition, Timestamp, Token};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-use crate::cluster::{RETENTION, name};
+use crate::cluster::{RETENTION, declared, name};
 
 const STAYS_TRUE: &str = "no background attempt follows \"not executed\"";
 const AT_MOST_ONCE: &str = "no effect happens twice";
@@ -56,7 +57,7 @@ enum Event {
     Resolve,
     TimePasses,
     RemoveSetting,
-    /// Another request succeeds without a marker, and a gateway looks at this one.
+    /// The handler loses its journal, and another request succeeds without a marker.
     Suspend,
     /// A handler with a journal is deployed, and responds to another request.
     AddJournal,
@@ -142,9 +143,8 @@ impl World {
         run.events[..self.events].contains(&event)
     }
 
-    fn has_journal(&self, run: &Run) -> Option<bool> {
-        let has = !run.events.contains(&Event::AddJournal) || self.after(run, Event::AddJournal);
-        (has || self.after(run, Event::Suspend)).then_some(has)
+    fn has_journal(&self, run: &Run) -> bool {
+        !self.after(run, Event::Suspend) || self.after(run, Event::AddJournal)
     }
 
     fn generation(&self) -> Option<&Generation> {
@@ -208,10 +208,10 @@ impl World {
         let request = Some(StoredRequest { sealed, resume_for, subject, ..Default::default() });
         // The parent model covers a client's retry against a handler without a journal.
         (self.calls == 0 || !run.events.contains(&Event::AddJournal)).then_some(())?;
-        let is_suspended = self.has_journal(run) == Some(false);
+        let is_suspended = !self.has_journal(run) && run.has(Rule::UnjournaledStays);
         (self.awaited, self.is_told_no) = (Some(self.attempts.len()), false);
         self.calls += 1;
-        self.begin(JournalClaim { request, is_suspended, ..JournalClaim::new(&name(0), RETENTION) })
+        self.begin(JournalClaim { request, is_suspended, ..declared(0) })
     }
 
     fn park(&mut self, obstacle: Obstacle) -> Option<()> {
@@ -223,12 +223,10 @@ impl World {
 
     fn schedule(&mut self, run: &Run) -> Option<()> {
         let listed = self.record.as_ref().filter(|it| it.awaits_attempt())?.generation()?.clone();
-        match listed.journal_evidence(self.has_journal(run), protocol::Timestamp::MAX) {
-            JournalEvidence::Lacking if run.has(Rule::UnjournaledStays) => {
-                return self.park(Obstacle::NoJournal);
-            }
-            JournalEvidence::Shown => {}
-            _ => (!run.has(Rule::MarkerFirst)).then_some(())?,
+        let has_journal = Some(self.has_journal(run));
+        let operation = Operation { has_journal, stores_requests: true, ..Operation::default() };
+        if operation.hold_on(&listed).is_some() && run.has(Rule::MarkerFirst) {
+            return None;
         }
         for (event, rule) in
             [(Event::Revoke, Rule::Authenticates), (Event::OtherService, Rule::SameService)]
@@ -243,7 +241,7 @@ impl World {
         self.begin(JournalClaim {
             resends: run.has(Rule::NamesGrant).then_some(listed.fence),
             is_background: run.has(Rule::ShardChecksSchedule),
-            ..JournalClaim::new(&name(0), RETENTION)
+            ..declared(0)
         })
     }
 
@@ -284,10 +282,11 @@ impl World {
     /// With `is_complete` as `None`, the gateway dies before the response.
     fn send(&mut self, run: &Run, id: usize, is_complete: Option<bool>) -> Option<()> {
         let Attempt::Granted { grant, finished, .. } = self.attempts[id] else { return None };
-        let (name, has_journal) = (name(0), self.has_journal(run) == Some(true));
+        let (name, has_journal) = (name(0), self.has_journal(run));
         let is_behind = finished > self.is_journaled.into() && run.has(Rule::SameJournal);
-        if !is_behind && !self.is_journaled {
-            (self.effects, self.is_journaled) = (self.effects + 1, has_journal);
+        if !(is_behind || (self.is_journaled && has_journal)) {
+            self.effects += 1;
+            self.is_journaled |= has_journal;
         }
         match is_complete.filter(|_| !is_behind) {
             Some(true) => {
@@ -345,10 +344,8 @@ impl World {
             Event::Resume => (self.is_decided, self.is_told_no) = (false, false),
             Event::TimePasses => self.wait(RESUME_FOR),
             Event::RemoveSetting => self.park(Obstacle::SettingRemoved)?,
-            Event::Suspend if self.calls > 0 => {
-                self.record.as_ref().filter(|it| it.awaits_attempt())?;
-                self.schedule(run);
-            }
+            // Nothing protects an attempt that is under way when the declaration becomes false.
+            Event::Suspend => self.attempts.iter().all(|it| *it == Attempt::Ended).then_some(())?,
             Event::OtherDatabase => {
                 (is_quiet && self.generation()?.journal.as_ref()?.steps.finished() == 1)
                     .then_some(())?;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::cause::Cause;
 use protocol::internal::ReleaseEvidence;
 use protocol::internal::command::{Grant, Verdict};
-use protocol::internal::journal::{JournalClaim, Marker, Progress};
+use protocol::internal::journal::{Expectation, Marker, Progress};
 use protocol::internal::lineage::Handover;
 use protocol::internal::{Command, Outcome, Record};
 use protocol::lease::FORGET_WAIT;
@@ -13,7 +13,7 @@ use protocol::naming::NameStatus;
 use protocol::response::StoredBody;
 use protocol::{Fence, Millis, StoredResponse, Timestamp};
 
-use crate::cluster::{Cluster, RETENTION, name};
+use crate::cluster::{Cluster, DATABASE, RETENTION, declared, name};
 use crate::config::{Config, Event, Rule};
 use crate::handler::{
     Application, Environment, Handler, Key, LATE_REJECTION, Move, Phase, Row, State,
@@ -155,7 +155,7 @@ impl World {
         let keeps_journal =
             !config.events.contains(&Event::AddJournal) || self.past.contains(&Event::AddJournal);
         let is_same_name = self.past.contains(&Event::Reshard) && config.has(Rule::KeyWithoutHome);
-        let mut claim = JournalClaim::new(&name(if is_same_name { 0 } else { place }), RETENTION);
+        let mut claim = declared(if is_same_name { 0 } else { place });
         (claim.resends, claim.limits_crashes) = (resends, true);
         claim.clock_lag = Some(self.lag);
         claim.is_suspended = !keeps_journal && config.has(Rule::Guard);
@@ -206,7 +206,9 @@ impl World {
         let name = name(place);
         let keeps_journal =
             status == LATE_REJECTION && !is_old_client && config.has(Rule::KeptAfterEffects);
-        let command = match Progress::of(status, marker, header.is_continued) {
+        let expected = Expectation { is_continued: header.is_continued, ..header.expectation() };
+        let marker = marker.map(|marker| format!("{marker}; database=\"{DATABASE}\""));
+        let command = match expected.read(status, marker.as_deref(), None) {
             progress if progress.is_outcome() && stores => {
                 Command::Complete { name, grant, response: response(status) }
             }
@@ -305,7 +307,8 @@ impl World {
                 let phase = &self.attempts.first()?.handler.as_ref()?.phase;
                 // A handler that swallows a step's error sends a success in the place of its 500.
                 let Phase::Responding(201 | 500, marker) = phase else { return None };
-                let is_allowed = Progress::of(201, marker.clone(), false).can_be_rebuilt();
+                let is_allowed =
+                    marker.clone().is_some_and(|it| Progress::marked(201, it).can_be_rebuilt());
                 (is_allowed || !config.has(Rule::EarlyOnlyComplete)).then_some(())?;
                 self.requests[0].has_succeeded = true;
             }

@@ -151,7 +151,7 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let target = Target::find(&api, &call, &body.operation, &body.key, body.sub_account).await?;
     let grant = grant(body.fence, &body.token)?;
     let marker = journal::marker(body.journal.as_deref())?;
-    if journal::is_unfinished(marker) {
+    if journal::is_unfinished(marker) || target.matched.settings.lacks_journal {
         let ended = end_attempt(&api, &call, target, grant, body.journal.as_deref()).await?;
         return Ok(outcome::rendered(&ended));
     }
@@ -166,7 +166,7 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
         ));
     }
     let command = Command::Release { name: target.name, grant, evidence: ReleaseEvidence::Holder };
-    let command = reported(&target.store, command, progress.as_ref(), None);
+    let command = reported(command, progress.as_ref(), None);
     let decided = submit(&api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Released => {
@@ -219,7 +219,7 @@ async fn leave_unknown(
 ) -> Result<StateResponse<'static>, Problem> {
     api.lease_stats.forget(&grant.token);
     let command = Command::Unknown { name: target.name, grant, cause: Cause::Reported };
-    let command = reported(&target.store, command, progress.as_ref(), steps.as_deref());
+    let command = reported(command, progress.as_ref(), steps.as_deref());
     let decided = submit(api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Unknown { takeover } => {
@@ -296,9 +296,7 @@ impl<'a> Target<'a> {
         }
         // Whether a rejection is an outcome depends on the record.
         let conclusive = marker.filter(|_| !(300..500).contains(&status));
-        let expected = match conclusive
-            .and_then(|marker| journal::implied_by(marker, operation.requires_journal()))
-        {
+        let expected = match conclusive.and_then(journal::implied_by) {
             None => journal::expectation(&self.store, &self.name, grant, call.deadline).await?,
             implied => implied,
         };

@@ -133,19 +133,19 @@ pub(super) fn database(field: Option<String>) -> Result<Option<String>, Problem>
 }
 
 /// How to read a marker that needs nothing from its record, which saves most completions a read.
-pub(super) fn implied_by(marker: &str, requires_journal: bool) -> Option<Expectation> {
+pub(super) fn implied_by(marker: &str) -> Option<Expectation> {
     // A success has a report if its journal may have lost calls, which only the record lists.
     let may_hide_call = parameter(marker, "report").is_some() || has_flag(marker, "start-over");
     if word(marker) == "complete" && may_hide_call {
         return None;
     }
 
-    let database = parameter(marker, "database").filter(|id| is_database_id(id)).map(str::to_owned);
+    let database = parameter(marker, "database").filter(|id| is_database_id(id))?;
     let has_begun = Marker::parse(marker).is_some() && !has_flag(marker, "unstarted");
-    (has_begun && (database.is_some() || !requires_journal)).then_some(Expectation {
+    has_begun.then(|| Expectation {
         is_continued: true,
         needs_complete: true,
-        database,
+        database: Some(database.to_owned()),
         ..Expectation::default()
     })
 }

@@ -10,6 +10,7 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, StatusCode};
+use protocol::cause::Cause;
 use protocol::command::Grant;
 use protocol::internal::journal::{Marker, Miss, Progress};
 use protocol::internal::record::Generation;
@@ -491,17 +492,19 @@ pub(super) async fn renew(api: Arc<Api>, call: Call) -> Result<Response, Problem
 )]
 pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Problem> {
     let HttpReleaseBody { handle } = extract::body(&call.body)?;
-    let Handle { name, grant, .. } = Handle::decode(&handle, &api.policy, &call.identity)?;
+    let Handle { name, grant, operation, .. } =
+        Handle::decode(&handle, &api.policy, &call.identity)?;
     api.lease_stats.forget(&grant.token);
-    let decided = grant::submit(
-        &api,
-        &api.backend,
-        Command::Release { name, grant, evidence: ReleaseEvidence::Holder },
-        call.deadline,
-    )
-    .await?;
+    // The libraries also call this after `NothingSent`, which speaks only of its own step.
+    let command = if api.policy.of_stored(&operation).settings.lacks_journal {
+        Command::Unknown { name, grant, cause: Cause::Reported }
+    } else {
+        Command::Release { name, grant, evidence: ReleaseEvidence::Holder }
+    };
+    let decided = grant::submit(&api, &api.backend, command, call.deadline).await?;
     match decided.outcome {
         Outcome::Released => Ok(outcome::state("released")),
+        Outcome::Unknown { .. } => Ok(outcome::state("indeterminate")),
         _ => Err(outcome::refused(&decided, StatusCode::CONFLICT)),
     }
 }

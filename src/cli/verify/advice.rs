@@ -270,11 +270,8 @@ pub(super) const TURNED_AWAY_OR_NO_WRAPPER: &str = "The request was refused with
 pub(super) const NOT_BEGUN: &str = "The policy sets \"journal\", but the handler succeeded without \
     one. Begin a journal in the handler, and put each effect in a step.";
 
-pub(super) const LIBRARY_BEFORE_0_6: &str = "The journal's library is older than 0.6.0, which is \
-    too old for the \"journal\" setting. Upgrade it to 0.7.0 or later.";
-
-pub(super) const LIBRARY_BEFORE_0_7: &str = "The journal's library is 0.6.0, which is too old for \
-    journal = \"always\". Upgrade it to 0.7.0 or later, or set journal = \"required\".";
+pub(super) const OLD_LIBRARY: &str =
+    "The marker does not name the journal's database. Upgrade the journal's library.";
 
 pub(super) const BEFORE_BEGIN: &str = "Under journal = \"required\", code without a journal may \
     have served such a request, so it waits for `oncegate records resume --force`. Under \

@@ -3,7 +3,7 @@
 use super::advice;
 use super::counts::Amount;
 use super::report::{Line, Verdict};
-use super::trace::{Attempt, Declaration, Marker, Point, Scenario, Step, Trace};
+use super::trace::{Attempt, Marker, Point, Scenario, Step, Trace};
 use super::verdict::Baseline;
 use crate::protocols::Protocol;
 
@@ -118,10 +118,7 @@ pub(super) fn unfinished_clean(trace: &Trace, expects_refusal: bool) -> Line {
         None if first.status / 100 == 4 => advice::TURNED_AWAY_OR_NO_WRAPPER.to_owned(),
         None => advice::NO_WRAPPER.to_owned(),
         Some(Marker::NotBegun) => advice::NOT_BEGUN.to_owned(),
-        Some(Marker::Complete) => advice::LIBRARY_BEFORE_0_6.to_owned(),
-        Some(marker) if marker.asks_for_prefix() && trace.declaration == Declaration::Always => {
-            advice::LIBRARY_BEFORE_0_7.to_owned()
-        }
+        Some(Marker::Complete) => advice::OLD_LIBRARY.to_owned(),
         Some(Marker::Refused(reason)) => advice::refusal(reason).to_owned(),
         Some(Marker::WrongDatabase) => advice::WRONG_DATABASE.to_owned(),
         _ if let Some(advice) = blocked(&Scenario::Clean, &last) => advice,

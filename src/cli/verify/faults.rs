@@ -104,7 +104,7 @@ impl Rig<'_> {
         };
         // The handler may have left the call to a queue.
         if outage.tries == 0
-            && !run.trace.is_preliminary(response.as_ref().and_then(Marker::of).as_ref())
+            && response.as_ref().and_then(Marker::of) != Some(Marker::WrongDatabase)
             && let Ok(Some(call)) = timeout(self.counts.timeout(), calls.recv()).await
         {
             outage.strike(call, &mut self.application).await;

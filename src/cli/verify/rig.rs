@@ -145,7 +145,7 @@ impl Rig<'_> {
 
         // The fault is for the first attempt that can reach the handler.
         for _ in 0..PRELIMINARY_ATTEMPTS_MAX {
-            if !run.trace.is_preliminary(run.trace.last().marker.as_ref()) {
+            if run.trace.last().marker != Some(Marker::WrongDatabase) {
                 break;
             }
             exchange.respond(response);

@@ -223,15 +223,6 @@ impl Trace {
         self.calls.iter().take(self.first().calls)
     }
 
-    /// Whether an attempt with this marker has run nothing, and only prepares the next one. It
-    /// names the database to pin, or a library of 0.6.0 asks for the prefix.
-    pub(super) fn is_preliminary(&self, marker: Option<&Marker>) -> bool {
-        marker.is_some_and(|marker| {
-            *marker == Marker::WrongDatabase
-                || (self.declaration == Declaration::Required && marker.asks_for_prefix())
-        })
-    }
-
     /// Whether the latest attempt lacks the journal that its operation declares.
     pub(super) fn is_unserved(&self) -> bool {
         let last = self.last();
@@ -297,10 +288,6 @@ impl Marker {
             "refused" => Self::Refused(parameter(text, "reason").unwrap_or_default().to_owned()),
             _ => return None,
         })
-    }
-
-    pub(super) fn asks_for_prefix(&self) -> bool {
-        matches!(self, Self::Refused(reason) if reason == "prefix")
     }
 }
 

@@ -392,6 +392,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         lacks_references: _,
         reconcile: _,
         resume: _,
+        lacks_journal: _,
         digest: _,
     } = old;
     // An added field takes precedence over the fallback header.

@@ -70,6 +70,7 @@ impl EffectRules {
             ),
             derived_key,
             deduplicated: operation.idempotent_downstream && !derived_key,
+            lacks_journal: operation.lacks_journal,
             request: RequestShape::default(),
             is_closing: false,
         }

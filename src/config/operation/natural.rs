@@ -62,7 +62,7 @@ pub(super) fn lint_form_redirect(section: &Section<'_>, operation: &OperationSet
     // Other programs send forms too, and get no redirect.
     let is_for_browsers = !operation.webhook && operation.profile == Profile::Default;
     let has_rule = [302, 303].iter().any(|status| exact_rule(&operation.store, *status).is_some());
-    if reads_form && is_for_browsers && !has_rule && !operation.requires_journal() {
+    if reads_form && is_for_browsers && !has_rule && operation.resume.is_none() {
         let message = "\"natural_key\" reads a form, but a redirect cannot be stored under a \
                        natural key, so a request that succeeds and then redirects gets 504 and \
                        blocks its key; keep a journal and set \"journal\", answer with a 2xx, or \

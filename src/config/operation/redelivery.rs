@@ -29,7 +29,7 @@ impl Redelivery {
         Self {
             unavailable,
             stores_requests: section.has("resume_for"),
-            resumes: section.is_text("on_unknown", "resume"),
+            resumes: section.is_text("on_unknown", "resume") && section.has("journal"),
         }
     }
 

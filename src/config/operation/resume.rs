@@ -22,7 +22,7 @@ pub(crate) struct Resume {
     resume_for: Option<Millis>,
     /// Whether a stored request may finish after its token has expired.
     pub(crate) keeps_identity: bool,
-    journal: Option<JournalDeclaration>,
+    pub(crate) journal: JournalDeclaration,
 }
 
 /// The values of `journal`. With either, a request runs only through a journal, in one database.
@@ -44,12 +44,7 @@ pub(super) struct Options {
 
 impl OperationSettings {
     pub(crate) fn journal(&self) -> Option<JournalDeclaration> {
-        self.resume?.journal
-    }
-
-    /// Whether its new requests run only through a journal, in one database.
-    pub(crate) fn requires_journal(&self) -> bool {
-        self.journal().is_some()
+        Some(self.resume?.journal)
     }
 
     /// Whether the settings describe gRPC calls, whose paths are `/package.Service/Method`.
@@ -94,21 +89,6 @@ impl Policy {
         self.listed().filter_map(note).collect()
     }
 
-    /// Recommends the setting `journal` for each operation that resumes without it.
-    pub(crate) fn assumed_journals(&self) -> impl Iterator<Item = String> {
-        let infers = |operation: &&OperationSettings| {
-            operation.resume.is_some() && !operation.requires_journal() && !operation.is_grpc()
-        };
-        self.listed().filter(infers).map(|operation| {
-            format!(
-                "{:?} assumes that every replica keeps its journal, in one database that loses \
-                 nothing; a rollback or a failover can repeat its effects. Set journal = \
-                 \"always\", or \"required\" while code without the journal can still return",
-                operation.name
-            )
-        })
-    }
-
     /// The names of the enforced operations that resume.
     pub(crate) fn resuming(&self) -> BTreeSet<String> {
         let resuming = self.listed().filter(|it| it.resume.is_some() && it.is_enforced());
@@ -139,6 +119,11 @@ pub(super) fn read_options(section: &Section<'_>) -> Options {
     }
 }
 
+/// Whether it has `on_unknown = "resume"` without `journal`, as only a stored policy may.
+pub(super) fn lacks_journal(section: &Section<'_>) -> bool {
+    section.is_text("on_unknown", "resume") && !section.has("journal")
+}
+
 /// Returns `None` unless the operation resumes. `operation` has all its other settings.
 pub(super) fn read(
     section: &Section<'_>,
@@ -166,6 +151,14 @@ pub(super) fn read(
              handler keeps one",
         );
     }
+    if operation.route.is_some() && operation.lacks_journal {
+        refuse(
+            "resume-without-journal",
+            "needs \"journal\", because a rollback or a second database could otherwise repeat an \
+             effect. Set journal = \"always\", or \"required\" while code without the journal can \
+             still return. Until then, nothing resumes and no response releases a key",
+        );
+    }
     if operation.stream {
         refuse(
             "resume-stream",
@@ -179,7 +172,7 @@ pub(super) fn read(
         provider: shortest.unwrap_or(DOWNSTREAM_RETENTION),
         resume_for,
         keeps_identity,
-        journal,
+        journal: journal?,
     })
 }
 
@@ -192,7 +185,7 @@ fn check_protocol(
     if journal == Some(JournalDeclaration::Required) && operation.is_grpc() {
         let message = format!(
             "{label}: \"journal\" = \"required\" puts a prefix before the path, which no gRPC \
-             server accepts; declare \"always\", or remove the setting"
+             server accepts; declare \"always\""
         );
         section.findings.error(&section.place("journal"), "journal-grpc", message);
     }

@@ -77,6 +77,9 @@ pub(crate) struct OperationSettings {
     pub(crate) reconcile: Option<Arc<Reconcile>>,
     /// Set by `on_unknown = "resume"`.
     pub(crate) resume: Option<Resume>,
+    /// Whether a stored policy has that setting without `journal`. Its handler's steps then run
+    /// unrecorded, so neither a response nor a lookup shows that none of them has had an effect.
+    pub(crate) lacks_journal: bool,
     /// Set by `on_unknown = "expire"`.
     pub(crate) expiry: Expiry,
     /// Changes with any of the settings above.
@@ -132,6 +135,7 @@ impl OperationSettings {
         let reconcile = reconcile::read(section, references.as_deref().unwrap_or_default());
         let (body_rules, echo) = (BodyRules::read(section), EchoHeaders::read(section));
         let resume_options = resume::read_options(section);
+        let lacks_journal = resume::lacks_journal(section);
         let money = section.flag("money").is_some_and(|money| money.value);
         // The strict profile would refuse the bare keys that clients send in the fallback header.
         let has_usual_header =
@@ -143,6 +147,7 @@ impl OperationSettings {
             echo,
             redelivery: Redelivery::read(section),
             resume: None,
+            lacks_journal,
             digest: SettingsDigest::UNKNOWN,
             expiry: view.as_ref().map(|view| Expiry::read(section, view)).unwrap_or_default(),
             view: view?,
@@ -152,7 +157,7 @@ impl OperationSettings {
             is_exempt: false,
             service: None,
             references: references?,
-            reconcile,
+            reconcile: reconcile.filter(|_| !lacks_journal),
             keys: keys?,
             is_key_scoped: super::is_key_scoped(section),
             scope_by: scope_by?,

@@ -12,7 +12,6 @@ use super::tls;
 use crate::config::parse_upstream;
 use crate::config::policy::services;
 use crate::config::syntax::section::Section;
-use crate::config::{OperationSettings, Policy};
 use crate::net::listener::ClientTimeouts;
 use crate::net::tls::ClientTls;
 
@@ -27,32 +26,6 @@ pub(crate) struct GatewayOptions {
     pub(crate) upstreams: BTreeMap<String, UpstreamSettings>,
     pub(crate) upstream_timeouts: UpstreamTimeouts,
     pub(crate) client_timeouts: ClientTimeouts,
-}
-
-impl GatewayOptions {
-    /// The warning for operations of `policy` that may resume in a backup replica without a pin.
-    pub(crate) fn unpinned_resumes(&self, policy: &Policy) -> Option<String> {
-        let has_backups =
-            |service: &str| self.upstreams.get(service).is_some_and(|it| !it.backups.is_empty());
-        let may_reach_backup = |operation: &OperationSettings| match &operation.service {
-            Some(service) => has_backups(service),
-            None => self.upstreams.keys().any(|service| has_backups(service)),
-        };
-        let operation = policy.with_unlisted().find(|operation| {
-            let is_unpinned = operation.resume.is_some() && !operation.requires_journal();
-            is_unpinned && operation.is_enforced() && may_reach_backup(operation)
-        })?;
-
-        let label = match operation.name.as_str() {
-            "" => "[defaults]".to_owned(),
-            name => format!("operation {name:?}"),
-        };
-        Some(format!(
-            "{label} resumes without \"journal\", and the gateway has \"upstream_backup\". After a \
-             crash, its request may run again in the backup, unless both use one database. Set \
-             journal = \"always\" in each such operation, which keeps a request in its database"
-        ))
-    }
 }
 
 /// How to reach the replicas of one API.

@@ -108,6 +108,7 @@ const NEWER_ADMISSION_RULES: &[&str] = &[
     "ambiguous-lookup",
     "anonymous-then-cookie",
     "money-not-found",
+    "resume-without-journal",
     "unlisted-api-key",
     "unnamed-users",
     "webhook-failure",

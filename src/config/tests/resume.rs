@@ -1,6 +1,6 @@
 use super::*;
 
-const RESUME: &str = "on_unknown = 'resume'\n";
+const RESUME: &str = "on_unknown = 'resume'\njournal = 'always'\n";
 
 #[test]
 fn resume_takes_the_shortest_provider_retention_or_a_day() {
@@ -56,14 +56,13 @@ fn resume_for_needs_resume_and_a_retention_that_covers_it() {
 }
 
 #[test]
-fn required_journal_is_recommended_only_where_it_can_hold() {
-    let required = format!("{RESUME}journal = 'required'\n");
-    let grpc = |lines| operation(lines).replace("/v1/x", "/shop.v1.Orders/Create");
-    for (text, notes) in [(operation(RESUME), 1), (operation(&required), 0), (grpc(RESUME), 0)] {
-        assert_eq!(policy(&text).unwrap().assumed_journals().count(), notes, "{text}");
-    }
-    assert_refused(&grpc(&required), "journal-grpc");
+fn resume_needs_a_journal_that_its_route_can_have() {
+    assert_refused(&operation("on_unknown = 'resume'"), "resume-without-journal");
     assert_refused(&operation("journal = 'required'"), "wrong-value");
+
+    let grpc = operation(RESUME).replace("/v1/x", "/shop.v1.Orders/Create");
+    assert!(policy(&grpc).is_ok());
+    assert_refused(&grpc.replace("always", "required"), "journal-grpc");
 }
 
 #[test]

@@ -100,16 +100,11 @@ fn can_stand_in(actual: &OperationSettings, intended: &OperationSettings) -> boo
         || intended.keys.natural == actual.keys.natural)
         && (actual.forward.derived_key || !intended.forward.derived_key);
 
-    let resends_safely = actual.resume.is_none() || intended.resume.is_some();
+    let resumes_alike = actual.resume.is_some() == intended.resume.is_some();
     let takes_over_safely =
         actual.on_unknown == OnUnknown::FailClosed || actual.on_unknown == intended.on_unknown;
-    let keeps_journal = actual.requires_journal() || !intended.requires_journal();
 
-    intended.scope_by.iter().all(keeps_apart)
-        && keeps_key
-        && resends_safely
-        && takes_over_safely
-        && keeps_journal
+    intended.scope_by.iter().all(keeps_apart) && keeps_key && resumes_alike && takes_over_safely
 }
 
 /// Whether `segments` match `pattern` apart from case.

@@ -211,7 +211,7 @@ impl Driver {
             } else if progress.corrects_attempt() {
                 upstream.stay();
             }
-            self.successor.take_if(|_| progress.shows_journal() == Some(true));
+            self.successor.take_if(|_| progress.marker().is_some());
             return;
         };
 

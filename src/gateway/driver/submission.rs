@@ -37,12 +37,7 @@ const CLAIM_WAIT_MIN: Millis = Millis::new(10);
 
 impl Driver {
     pub(super) fn submit(&mut self, number: u32, command: Command) {
-        let command = journal::reported(
-            &self.job.backend,
-            command,
-            self.resender.progress(),
-            self.steps.as_deref(),
-        );
+        let command = journal::reported(command, self.resender.progress(), self.steps.as_deref());
         let backend = self.job.backend.clone();
         let started = Instant::now();
         // Other replay modes need the latest revision, which a lagging replica may lack.

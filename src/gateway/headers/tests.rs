@@ -274,7 +274,8 @@ fn journal_header_passes_only_if_it_must_be_the_applications_own() {
     const NAME: &str = "idempotency-journal";
     let own = headers(&[(NAME, "ledger-7")]);
     assert_eq!(lines(&request_headers(&own, &caller(None)), NAME), ["ledger-7"]);
-    let resuming = policy("[[operation]]\nmatch = 'POST /a'\non_unknown = 'resume'");
+    let resuming =
+        policy("[[operation]]\nmatch = 'POST /a'\non_unknown = 'resume'\njournal = 'always'");
     let guarded = Caller { policy: &resuming, ..caller(None) };
     assert!(!request_headers(&own, &guarded).contains_key(NAME));
     let forged = headers(&[(NAME, "\"9f"), (NAME, "2c\"; SINCE=1")]);

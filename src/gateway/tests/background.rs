@@ -24,12 +24,13 @@ use crate::service::encryption::Encryption;
 fn operation(name: &str) -> String {
     format!(
         "[[operation]]\nname = '{name}'\nmatch = 'POST /orders'\non_unknown = 'resume'\n\
-         resume_for = '1h'\n"
+         journal = 'always'\nresume_for = '1h'\n"
     )
 }
 
 /// A failure's `Retry-After` makes the client leave at once.
 fn response(status: u16, marker: &str) -> Step {
+    let marker = format!("{marker}; database=\"\"");
     let head = format!("HTTP/1.1 {status} \r\nidempotency-journal: {marker}\r\nretry-after: 600");
     Step::Write(format!("{head}\r\ncontent-length: 0\r\n\r\n").into_bytes())
 }

@@ -4,7 +4,8 @@ use super::client::Served;
 use super::stub::Stub;
 use crate::service::backend::tests::{Kind, MemoryBackend};
 
-const RESUMED: &str = "[[operation]]\nmatch = 'POST /pay'\non_unknown = 'resume'\n";
+const RESUMED: &str =
+    "[[operation]]\nmatch = 'POST /pay'\non_unknown = 'resume'\njournal = 'always'\n";
 
 async fn serve(backend: MemoryBackend, status: u16) -> (Stub, Served) {
     let headers = "idempotency-journal: complete\r\ncontent-length: 0";

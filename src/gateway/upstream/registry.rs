@@ -74,9 +74,6 @@ impl Upstreams {
 
     /// Warns where the policy and the process file do not fit each other.
     pub(crate) fn warn_about_mismatches(&self, policy: &Policy) {
-        if let Some(warning) = self.options.unpinned_resumes(policy) {
-            tracing::warn!("{warning}");
-        }
         if self.by_service.is_empty() {
             return;
         }

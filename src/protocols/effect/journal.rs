@@ -39,7 +39,6 @@ impl EffectRules {
             200..300 if effect != Effect::Store => 400,
             status => status,
         };
-        let is_required = expected.database.is_some();
         let is_from_proxy = self.source == ResponseSource::Proxy;
         let needs_report = expected.doubts_rejection || expected.access.needs_journal();
         let steps = marker.filter(|_| needs_report).and_then(report);
@@ -49,11 +48,11 @@ impl EffectRules {
             effect = Self { money: false, ..rules.clone() }.effect(response);
         }
         // Where only successes are stored, the status of a form's redirect does not show whether it
-        // is one. A required journal does.
+        // is one. The journal does.
         let is_unclear_redirect = (301..=303).contains(&status)
             && effect == Effect::Unknown
             && exact_rule(&rules.statuses, status).is_none();
-        if is_unclear_redirect && is_required && progress.marker() == Some(&Marker::Complete) {
+        if is_unclear_redirect && progress.marker() == Some(&Marker::Complete) {
             let has_effects = lines(headers).any(|line| has_flag(line, "effects"));
             effect = if has_effects { Effect::Store } else { Effect::Release };
         }
@@ -77,9 +76,7 @@ impl EffectRules {
                 Progress::Missed(Miss::Unforwarded(status))
             }
             // The ordinary rules cannot tell whether code without the journal has succeeded.
-            Progress::Unjournaled | Progress::Missed(Miss::Denied)
-                if is_required && effect == Effect::Unknown =>
-            {
+            Progress::Unjournaled | Progress::Missed(Miss::Denied) if effect == Effect::Unknown => {
                 match response.status {
                     ..400 => Progress::Missed(Miss::UnmarkedSuccess(response.status)),
                     _ => Progress::Failed,
@@ -92,18 +89,11 @@ impl EffectRules {
             // Whatever its body says, something has served the prefixed path.
             Progress::Failed
             | Progress::Missed(Miss::UnmarkedRejection(_) | Miss::UnmarkedError(_))
-                if is_required && !expected.access.is_ordinary() && response.status < 300 =>
+                if !expected.access.is_ordinary() && response.status < 300 =>
             {
                 Progress::Missed(Miss::UnmarkedSuccess(response.status))
             }
-            Progress::Missed(Miss::UnmarkedError(_)) if is_required && is_from_proxy => {
-                Progress::Failed
-            }
-            // Where only a 2xx can be stored, a redirect may be a success that is not.
-            Progress::Rejected if effect == Effect::Unknown && status < 400 => {
-                Progress::Missed(Miss::UnmarkedError(status))
-            }
-            Progress::Rejected if effect == Effect::Unknown && status == 429 => Progress::Failed,
+            Progress::Missed(Miss::UnmarkedError(_)) if is_from_proxy => Progress::Failed,
             Progress::Missed(Miss::Answered) if effect == Effect::Unknown => {
                 Progress::Missed(Miss::NotBegun(status))
             }

@@ -11,7 +11,7 @@ use protocol::internal::journal::{
 };
 
 use super::databases::Databases;
-use super::{ABSENT, MISSING, NEEDS_PREFIX, REFUSED, responses};
+use super::{ABSENT, MISSING, REFUSED, responses};
 use crate::service::backend::Store;
 
 /// The pause between writes, which would never end if only some replicas had a journal.
@@ -99,39 +99,26 @@ impl ResumingOperation {
             let described = store.database(&database.id, &self.name, name);
             *database = Database { has_journal: database.has_journal, ..described };
         }
-        // The response may be all that a handler without a journal ever sends, so it must stand.
-        if *progress == Progress::Unjournaled && expected.is_continued {
-            tracing::warn!(
-                operation = self.name,
-                log_id = store.log_id(name),
-                "a success without a marker may follow an earlier attempt; check this request for \
-                 repeated effects and unfinished steps, which the setting \"journal\" prevents"
-            );
-        }
-        match (&expected.database, progress.shows_journal()) {
-            (Some(pin), Some(true)) => {
-                self.databases.note_use(store, pin);
-                self.note_journal(store, true);
-            }
-            (Some(_), _) if disproves_declaration(expected, progress) => {
-                self.note_journal(store, false);
-            }
-            (Some(_), _) => self.log_missing_journal(store, expected, progress),
-            (None, Some(has_journal)) => self.note_journal(store, has_journal),
-            (None, None) => {}
+        let Some(pin) = &expected.database else { return };
+        if progress.marker().is_some() {
+            self.databases.note_use(store, pin);
+            self.note_journal(store, true);
+        } else if disproves_declaration(expected, progress) {
+            self.note_journal(store, false);
+        } else {
+            self.log_missing_journal(store, progress);
         }
     }
 
-    fn log_missing_journal(&self, store: &Store, expected: &Expectation, progress: &Progress) {
+    fn log_missing_journal(&self, store: &Store, progress: &Progress) {
         let cause = match progress {
-            Progress::Missed(Miss::Refused) if expected.access == Access::Always => {
-                "the library refused it; journal = \"always\" needs a library of 0.7.0 or later"
-            }
             Progress::Unjournaled => {
                 "it succeeded without a marker, so code without the journal has run it once; \
                  check the application's version, and for a proxy that drops Idempotency-Journal"
             }
-            Progress::Missed(Miss::Refused) => "the library refused it; see the application's log",
+            Progress::Missed(Miss::Refused) => {
+                "the library refused it; see the application's log, and upgrade a library of 0.6.0"
+            }
             Progress::Missed(Miss::UnmarkedRejection(_)) => {
                 "the API rejected it without a marker; check for code without the library, and \
                  for a proxy that blocks /.oncegate or drops Idempotency-Journal"
@@ -154,9 +141,6 @@ impl ResumingOperation {
     fn note_journal(self: &Arc<Self>, store: &Store, has_journal: bool) {
         let operation = &self.name;
         let mut local = self.lock(store);
-        if has_journal {
-            local.state.marked_at = store.time();
-        }
         if local.state.has_journal == Some(has_journal) {
             return;
         }
@@ -212,11 +196,8 @@ fn label(progress: &Progress) -> Option<&'static str> {
     match progress {
         Progress::Unjournaled | Progress::Missed(Miss::UnmarkedSuccess(_)) => Some(MISSING),
         Progress::Missed(Miss::Refused | Miss::UnmarkedRejection(_)) => Some(REFUSED),
-        Progress::Missed(Miss::Answered | Miss::NotBegun(_) | Miss::EarlyError) => {
-            Some("not-begun")
-        }
+        Progress::Missed(Miss::Answered | Miss::NotBegun(_)) => Some("not-begun"),
         Progress::Missed(Miss::Absent) => Some(ABSENT),
-        Progress::Missed(Miss::NeedsPrefix) => Some(NEEDS_PREFIX),
         Progress::Missed(Miss::WrongDatabase { .. }) => Some("wrong-database"),
         Progress::Missed(Miss::LostRejection(_)) => Some(Marker::Complete.name()),
         Progress::Missed(Miss::Unstarted) => Some(Marker::Incomplete.name()),

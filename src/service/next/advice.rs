@@ -82,8 +82,9 @@ pub(crate) fn advice(reason: Reason, generation: &Generation) -> &'static str {
              With journal = \"always\", a crash before the journal begins needs nobody."
         }
         Reason::ResumeRemoved => {
-            "The operation no longer resumes, so retries are blocked. Set on_unknown = \"resume\" \
-             again, or finish or undo the steps yourself and then complete or abandon the request."
+            "The operation no longer resumes, or the request began without the setting \
+             \"journal\". Finish or undo its steps yourself, and then complete or abandon it. A \
+             request that had that setting also continues once on_unknown = \"resume\" is back."
         }
     }
 }

@@ -22,6 +22,7 @@ name = "plain"
 match = "POST /resumed"
 name = "resumed"
 on_unknown = "resume"
+journal = "always"
 [[operation]]
 match = "POST /repeated"
 name = "repeated"

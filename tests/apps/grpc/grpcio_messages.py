@@ -22,7 +22,8 @@ def chat(requests: Iterator[bytes], _context: grpc.ServicerContext) -> Iterator[
 def order(request: bytes, context: grpc.ServicerContext) -> bytes:
     executions.append(request)
     is_done = executions.count(request) > 1
-    context.set_trailing_metadata([("idempotency-journal", "complete" if is_done else "incomplete")])
+    marker = "complete" if is_done else "incomplete"
+    context.set_trailing_metadata([("idempotency-journal", f'{marker}; database=""')])
     return b"done" if is_done else b"half"
 
 

@@ -15,7 +15,7 @@ use crate::support::policy::{api_key, policy};
 use crate::support::{run, until};
 
 const CREATED: &str = "HTTP/1.1 201 Created\r\nconnection: close\r\ncontent-length: 2\r\n\r\nok";
-const INCOMPLETE: &str = "500 Failed\r\nidempotency-journal: incomplete";
+const INCOMPLETE: &str = "500 Failed\r\nidempotency-journal: incomplete; database=\"\"";
 
 /// Answers each request once it has read the head, and closes the connection.
 struct Server {
@@ -230,7 +230,7 @@ fn stored_request_is_resent_with_its_names_as_the_client_wrote_them() {
     run(async {
         let server = Server::start(|_| CREATED.replace("201 Created", INCOMPLETE).into()).await;
         let rules = "[[operation]]\nmatch = 'POST /orders'\non_unknown = 'resume'\n\
-                     resume_for = '1h'\nanswer_within = '1s'\nlease = '4s'\n";
+                     journal = 'always'\nresume_for = '1h'\nanswer_within = '1s'\nlease = '4s'\n";
         let setup = Setup::single(policy(&["a"], rules), server.address);
         let mut cluster = Setup { gateway: ENCRYPTION.to_owned(), ..setup }.prepare();
         write_keys(&cluster, &["ab"]);

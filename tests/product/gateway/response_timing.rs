@@ -73,7 +73,7 @@ fn early_response_of_a_finished_journal_is_rebuilt_after_a_crash() {
     run(async {
         let upstream = Upstream::start().await;
         let orders = "[[operation]]\nmatch = 'POST /orders'\non_unknown = 'resume'\n\
-                      respond = 'early'\n";
+                      journal = 'always'\nrespond = 'early'\n";
         let mut cluster = Setup::single(policy(&["a"], orders), upstream.address).start().await;
         let hung = early_response(&cluster, &upstream, "k").await;
         cluster.kill(0);

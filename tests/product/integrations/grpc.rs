@@ -54,7 +54,8 @@ fn grpcio_retries_repeat_neither_an_aborted_call_nor_one_with_an_unreadable_key(
 fn grpcio_supports_message_keys_journals_and_many_streams() {
     run(async {
         let rules = "[[operation]]\nmatch = 'POST /shop.Payments/Chat'\nkey_from = ['proto:3']\n\
-            [[operation]]\nmatch = 'POST /shop.Payments/Order'\non_unknown = 'resume'\n";
+            [[operation]]\nmatch = 'POST /shop.Payments/Order'\non_unknown = 'resume'\n\
+            journal = 'always'\n";
         let upstream = Node::reserve().gateway;
         let cluster = Setup::single(policy(&["a"], rules), upstream).start().await;
         let mut script = Command::new(tools::python("grpc"));

@@ -85,7 +85,7 @@ async fn start(lookups: &Lookups, encryption: &str) -> (Cluster, Upstream) {
         + &operation("orders", api, "release_after = '1s'\nconfirmations = 2")
         + &operation("resumed", api, "release_after = '1s'").replacen(
             "lease",
-            "on_unknown = 'resume'\nlease",
+            "on_unknown = 'resume'\njournal = 'always'\nlease",
             1,
         )
         + &operation("kept", api, "rate = 1")

@@ -16,6 +16,7 @@ mod rejections;
 mod repairs;
 mod required;
 mod stored;
+mod unpinned;
 
 use std::time::Duration;
 
@@ -31,10 +32,18 @@ use crate::support::{run, until};
 const JOURNAL: &str = "idempotency-journal";
 const BLOCKED: &str = "blocked; step=\"receipt\"";
 
-/// A policy whose operation `orders` resumes, and has these further settings.
+/// A policy whose operation `orders` resumes, and has these further settings. Its `journal` is
+/// `"always"`, unless they say otherwise.
 fn rules(settings: &str) -> String {
     let orders = "[[operation]]\nname = 'orders'\nmatch = 'POST /orders'\non_unknown = 'resume'\n";
-    policy(&["a"], &[&admin("ops", "operator"), orders, settings].concat())
+    let journal = if settings.contains("journal = ") { "" } else { required::ALWAYS };
+    policy(&["a"], &[&admin("ops", "operator"), orders, journal, settings].concat())
+}
+
+/// A policy of [`rules`] in which `orders` fails closed.
+fn without_resume(rules: &str) -> String {
+    let is_kept = |line: &&str| !line.starts_with("on_unknown") && !line.starts_with("journal");
+    Vec::from_iter(rules.lines().filter(is_kept)).join("\n")
 }
 
 async fn start(settings: &str) -> (Cluster, Upstream) {
@@ -61,7 +70,7 @@ async fn show_marker(cluster: &Cluster, upstream: &Upstream) {
 
 /// A request header without the flags that do not identify its journal.
 pub(crate) fn identity(header: &str) -> String {
-    let identifies = |part: &&str| !["report", "stores", "continued"].contains(part);
+    let identifies = |part: &&str| !["report", "stores", "movable"].contains(part);
     Vec::from_iter(header.split("; ").filter(identifies)).join("; ")
 }
 

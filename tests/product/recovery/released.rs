@@ -16,6 +16,7 @@ use crate::recovery::backups::continuous::backed_up;
 use crate::recovery::backups::recreate;
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::console::Admin;
+use crate::support::console::Admin;
 use crate::support::http::{self, Order};
 use crate::support::policy::{api_key, digest};
 use crate::support::upstream::Upstream;
@@ -47,7 +48,6 @@ struct View {
 struct Journal {
     tenant: String,
     key: String,
-    journal: String,
     marker: String,
     in_backup: bool,
 }
@@ -120,22 +120,17 @@ async fn check_journals(cluster: &Cluster, release: &str, select: fn(&Journal) -
     let journals: Vec<Journal> =
         lines.lines().map(|line| serde_json::from_str(line).unwrap()).filter(select).collect();
     assert!(!journals.is_empty());
-    for Journal { tenant, key, journal, marker, .. } in journals {
+    for Journal { tenant, key, marker, .. } in journals {
         let call = async |path, mut body: Value| {
             (body["operation"], body["key"]) = (json!("transfers"), json!(key));
             http::claims(cluster.api(0), &tenant, path, &body).await.unwrap().json()
         };
-        let retry = call("/v1/claims", json!({ "payload": 1, "attempt": fresh_key() })).await;
+        let claim = json!({ "payload": 1, "attempt": fresh_key(), "journal_database": "a" });
+        let retry = call("/v1/claims", claim).await;
         match marker.as_str() {
             "complete" => assert_eq!(retry["state"], "completed", "{retry}"),
-            "incomplete" => {
-                let header = retry["journal"].as_str().unwrap_or_default();
-                let parameters = Vec::from_iter(header.split("; "));
-                let is_kept = journal.split("; ").all(|part| parameters.contains(&part));
-                assert!(is_kept, "{journal} became {retry}");
-                let end = json!({ "fence": retry["fence"], "token": retry["token"] });
-                assert_eq!(call("/v1/claims/unknown", end).await["state"], "claimable");
-            }
+            // Its policy has no `journal`, so nothing shows which database has the steps.
+            "incomplete" => assert_eq!(retry["code"], "outcome-indeterminate", "{retry}"),
             _ => {
                 assert_eq!(retry["code"], "outcome-indeterminate", "{retry}");
                 let path =
@@ -243,6 +238,22 @@ fn check_data_directory(release: &str, exchanges: usize) {
             cluster.kill(0);
         }
         assert_eq!(upstream.ledger().len(), 2, "only the new keys are executed");
+    });
+}
+
+#[test]
+fn request_that_began_without_the_setting_journal_is_not_resumed_once_it_is_set() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let mut cluster = unpack("2e1d927f", &upstream);
+        cluster.start(0, &[]);
+        cluster.ready().await;
+        Admin("ops", cluster.api(0)).features_active().await;
+        let resume = "on_unknown = \"resume\"\n";
+        let declared = format!("{resume}journal = \"always\"\n");
+        let next = read(&cluster, "policy.toml").replace(resume, &declared);
+        crate::configuration::namings::apply(&cluster, &next).await;
+        check_journals(&cluster, "2e1d927f", |_| true).await;
     });
 }
 

@@ -234,7 +234,7 @@ fn new_payment_is_served_after_an_outage_that_outlasts_its_retention() {
     run(async {
         let mut nodes = Skewed::start(1, 0).await;
         let rules = fs::read_to_string(nodes.file("policy.toml")).unwrap()
-            + "[[operation]]\nmatch = 'POST /orders'\non_unknown = 'resume'\n";
+            + "[[operation]]\nmatch = 'POST /orders'\non_unknown = 'resume'\njournal = 'always'\n";
         assert_eq!(nodes.cluster.apply(0, &rules, false).await.status, 200);
         fs::write(nodes.file("policy.toml"), rules).unwrap();
         keep_journals(&nodes.upstream, TWO_DAYS);

@@ -7,6 +7,8 @@
 //! - `slow-read=MS`: wait before responding to a read.
 //! - `status=CODE`: return this status.
 //! - `drop=before|after`: close the connection before or after executing, without a response.
+//!
+//! A handler's journal is in whichever database its request names, unless its marker names one.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -23,6 +25,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use protocol::internal::journal::{Marker, has_flag, parameter};
 use tokio::net::TcpListener;
 
 /// One execution.
@@ -150,7 +153,7 @@ impl Upstream {
         }
         let given = self.responses.lock().unwrap().get(head.uri.path()).cloned();
         if let Some(given) = given {
-            return Ok(given(number, &execution));
+            return Ok(repeating_pin(given(number, &execution), &execution));
         }
         let status = how.get("status").map_or(201, |status| status.parse().unwrap());
         Ok(Response::builder()
@@ -175,4 +178,24 @@ impl Upstream {
         ledger.push(execution.clone());
         (ledger.len(), execution)
     }
+}
+
+/// Adds `pin` to a marker that names no database, as a library does that has checked it.
+pub(crate) fn with_pin(marker: &str, pin: &str) -> String {
+    let has_begun = Marker::parse(marker).is_some() && !has_flag(marker, "unstarted");
+    match parameter(marker, "database") {
+        None if has_begun => format!("{marker}; database=\"{pin}\""),
+        _ => marker.to_owned(),
+    }
+}
+
+fn repeating_pin(mut reply: Reply, request: &Execution) -> Reply {
+    const JOURNAL: &str = "idempotency-journal";
+    let text = |headers: &HeaderMap| Some(headers.get(JOURNAL)?.to_str().ok()?.to_owned());
+    if let (Some(header), Some(marker)) = (text(&request.headers), text(reply.headers()))
+        && let Some(pin) = parameter(&header, "database")
+    {
+        reply.headers_mut().insert(JOURNAL, with_pin(&marker, pin).parse().unwrap());
+    }
+    reply
 }

@@ -27,6 +27,7 @@ use crate::support::{run, until};
 
 const AUTH: &str = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'\n";
 const PAY: &str = "[[operation]]\nmatch = 'POST /pay'\n";
+const RESUME: &str = "on_unknown = 'resume'\njournal = 'always'";
 const TAKEOVER: &str = "on_unknown = 'takeover'\ndownstream = [{ idempotent = true }]\n";
 const CUT_BEFORE: &str = "connection cut before the handler";
 const CUT_AFTER: &str = "connection cut after the handler";
@@ -223,14 +224,6 @@ fn takeover_passes_only_if_the_handler_deduplicates() {
 }
 
 #[test]
-fn resuming_without_a_journal_fails() {
-    run(async {
-        let shop = Shop::start(&[AUTH, PAY, "on_unknown = 'resume'"]).await;
-        shop.verify(&[]).await.passed(false).has("steps", "not checked", "Begin a journal");
-    });
-}
-
-#[test]
 fn expected_refusal_must_happen_and_leave_no_effect() {
     let verify = |body: &'static str| async move {
         let shop = Shop::start(&[AUTH, PAY, TAKEOVER]).await;
@@ -252,7 +245,7 @@ fn expected_refusal_must_happen_and_leave_no_effect() {
 #[test]
 fn declared_journal_needs_a_recent_library() {
     let verify = |(marker, advice): (&'static str, &'static str)| async move {
-        let shop = Shop::start(&[AUTH, PAY, "on_unknown = 'resume'\njournal = 'always'"]).await;
+        let shop = Shop::start(&[AUTH, PAY, RESUME]).await;
         let mark = format!("Mark: {marker}");
         let report = shop.verify(&["-H", "Authorization: a", "-H", &mark]).await;
         report.passed(false).has("clean request", "not checked", advice);
@@ -261,8 +254,7 @@ fn declared_journal_needs_a_recent_library() {
         let cases = [
             ("none", "keeps no journal"),
             ("not-begun", "succeeded without one"),
-            ("complete", "older than 0.6.0"),
-            ("refused; reason=\"prefix\"", "is 0.6.0, which is too old"),
+            ("complete", "does not name the journal's database"),
         ];
         join_all(cases.map(verify)).await;
     });
@@ -435,7 +427,7 @@ fn interrupt_leaves_no_file_and_no_process() {
 fn gateway_passes_on_no_interruption() {
     run(async {
         let shop = Shop::start(&[]).await;
-        let policy = [AUTH, PAY, "on_unknown = 'resume'"].concat();
+        let policy = [AUTH, PAY, RESUME].concat();
         let cluster = Setup::single(policy, shop.address).start().await;
         let value = "\"k\"; since=1; digest=\"d\"; verify; interrupt=after; at=\"charge\"";
         let headers = [

@@ -116,7 +116,8 @@ fn begin(context: &Context, key: FreeKey<'_>, claim: &Claim) -> Decision {
         return Decision::keep(Outcome::Superseded);
     }
     let first = first();
-    if first.journal.is_none() && first.released_journal().is_some() {
+    let loses_journal = first.journal.is_none() && first.released_journal().is_some();
+    if loses_journal || first.lacks_pin_for(claim) {
         return resume::refuse_without_journal(context, first);
     }
     if first.refuses_sender(claim) {

@@ -200,6 +200,23 @@ impl Generation {
         self.journal.as_deref().is_some_and(Journal::is_required)
     }
 
+    /// Whether `claim` leaves this request to an operator, because its journal has no pin.
+    pub(super) fn lacks_pin_for(&self, claim: &Claim) -> bool {
+        claim.journal.as_ref().is_some_and(|claimed| claimed.needs_pin)
+            && self.journal.as_ref().is_some_and(|journal| !journal.is_required())
+    }
+
+    /// Whether this unfinished request may have a journal that is open. Only the marker `complete`
+    /// or an operator may then end it.
+    pub fn has_open_journal(&self) -> bool {
+        let Some(journal) = self.journal.as_ref().filter(|_| !self.is_held()) else { return false };
+        let has_shown_journal = journal.expects_marker
+            || journal.is_lost
+            || journal.steps.report.is_some()
+            || matches!(self.cause(), Cause::Incomplete | Cause::Blocked);
+        journal.is_required() || has_shown_journal
+    }
+
     /// The journal of the next attempt, which `claim` is being granted.
     pub(super) fn continued_journal(
         &self,
@@ -275,6 +292,7 @@ pub(super) fn resumes(context: &Context, generation: &Generation, claim: &Claim)
     let ignores_suspension =
         generation.journal.as_deref().is_some_and(Journal::may_resume_while_suspended);
     generation.is_resumable_by(claim)
+        && !generation.lacks_pin_for(claim)
         && claim.journal.as_ref().is_some_and(|claimed| {
             (!claimed.is_suspended || ignores_suspension)
                 && claimed.resends.is_none_or(|fence| fence == generation.fence)
@@ -302,11 +320,12 @@ pub(super) fn postpone(
 }
 
 /// Returns a released request to the indeterminate queue, because its operation has stopped
-/// resuming. The release allowed its journal to continue, and without that journal the handler
-/// would repeat the finished steps.
+/// resuming or its journal has no pin. The release allowed that journal to continue, and without it
+/// the handler would repeat the finished steps.
 pub(super) fn refuse_without_journal(context: &Context, retry: Generation) -> Decision {
     let state = State::Indeterminate { since: context.now };
-    let blocked = Generation { holder: None, tainted: true, state, ..retry }.provisional(false);
+    let blocked = Generation { holder: None, tainted: true, state, journal: None, ..retry };
+    let blocked = blocked.provisional(false);
     Decision::put(blocked.caused_by(Cause::Blocked), Outcome::Indeterminate).with_fence()
 }
 

@@ -35,9 +35,6 @@ const NO_TIMEOUT: Millis = Millis::new(u64::MAX / 2);
 /// The longest pause before an empty budget is tried again.
 const BUDGET_POLL: Millis = Millis::new(500);
 
-/// How long a client waits for the marker that would allow its request's resend.
-const MARKER_WAIT: Millis = Millis::from_secs(2);
-
 /// The crashes after which a request's resends are no longer extended.
 const EXCUSED_MAX: u32 = 2 * CRASHES_MAX;
 
@@ -139,8 +136,6 @@ struct Attempt {
     declining_copy: Option<String>,
     /// Whether that backup has failed without showing which database it has.
     has_backup_failed: bool,
-    /// The operation's count of markers, if a resend has to wait for the next one.
-    markers: Option<u64>,
 }
 
 impl Resender {
@@ -274,23 +269,16 @@ impl Resender {
         self.not_before.minus(now)
     }
 
-    /// Whether the request is resent only after the operation's next marker, if at all.
-    pub const fn awaits_marker(&self) -> bool {
-        self.attempt.markers.is_some()
-    }
-
     fn note_response(&mut self, progress: &mut Progress, operation: &mut OperationState) {
         operation.note_response(progress);
         if self.attempt.passes_over_backup(progress) {
             return;
         }
         self.attempt.detour = self.detours.after(progress, operation);
-        if let Progress::Missed(miss @ (Miss::UnmarkedError(_) | Miss::EarlyError)) = &*progress
+        if let Progress::Missed(Miss::UnmarkedError(_)) = progress
             && let Some(journal) = &mut self.journal
         {
-            let counts = *miss != Miss::EarlyError;
-            journal.unmarked_errors = journal.unmarked_errors.saturating_add(counts.into());
-            self.attempt.markers = (!journal.is_required()).then_some(operation.markers);
+            journal.unmarked_errors = journal.unmarked_errors.saturating_add(1);
         }
     }
 
@@ -447,11 +435,6 @@ impl Resender {
             let is_late = Some(at) >= self.until && self.attempt.detour.is_none();
             if is_left || is_late || (at <= now && !self.may_resend(state)) {
                 self.finish(state, outputs);
-            } else if at <= now && self.attempt.markers == Some(state.markers) {
-                self.stage = Stage::PausedUntil(now.plus(self.jitter(BUDGET_POLL, 2)));
-                if now >= self.not_before.plus(MARKER_WAIT) {
-                    self.respond_withheld(outputs);
-                }
             } else if at <= now && (self.is_paid || state.withdraw(now)) {
                 (self.stage, self.is_paid) = (Stage::Preparing, true);
                 outputs.push(Output::Prepare);
@@ -489,7 +472,7 @@ impl Resender {
     fn may_resend(&self, operation: &OperationState) -> bool {
         let is_marked = self.progress().and_then(Progress::marker).is_some();
         let is_allowed = match self.journal() {
-            Some(journal) => journal.allows_resend(operation.has_journal, self.cause, self.crashes),
+            Some(journal) => journal.allows_resend(operation.has_journal),
             None => operation.has_journal != Some(false),
         };
         let has_run_nothing = self
@@ -505,13 +488,7 @@ impl Resender {
 
     /// Whether a resend would follow if the attempt's connection were closed.
     fn may_leave(&self, operation: &OperationState) -> bool {
-        let resends = self.journal().is_some_and(|journal| {
-            journal.allows_resend(
-                operation.has_journal,
-                Some(Cause::Reset),
-                self.crashes.saturating_add(1),
-            )
-        });
+        let resends = self.journal().is_some_and(|it| it.allows_resend(operation.has_journal));
         resends && self.is_running() && !self.is_stopped()
     }
 

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! Unused ◀──▶ Ordinary ── may have run ──▶ Existing ── a report ──▶ Known
-//!   ▲            └── a library of 0.6.0 ──▶ Admitted      │ missing
+//!   ▲                                                     │ missing
 //!   └── missing ── Lookup                                 ▼
 //!                                                     an operator
 //! ```
@@ -16,9 +16,8 @@
 //!   caller whom a check by path refuses is charged.
 //! - After that, attempts have the prefix, unless the policy declares that all code keeps the
 //!   journal. *Prevents:* old code repeats the request.
-//! - A prefixed attempt begins no journal, unless a report has shown that the request had one, or a
-//!   library of 0.6.0 has received it on the ordinary path. *Prevents:* a refused caller's resend
-//!   is charged.
+//! - A prefixed attempt begins no journal, unless a report has shown that the request had one.
+//!   *Prevents:* a refused caller's resend is charged.
 //! - If the journal is missing after an ordinary attempt, only an operator can declare that no old
 //!   code served that attempt. *Prevents:* the journal repeats what old code did.
 //! - A key that a backup lacks looks for its journal first. *Prevents:* old code repeats steps.
@@ -38,8 +37,7 @@ const KEPT_MAX: Millis = Millis::from_secs(86_400);
 /// How the current attempt reaches its handler. The variant order is part of the record format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Access {
-    /// No gateway has chosen. The holder has declared its journal, or sends every attempt under the
-    /// prefix because the cluster still has members of 0.6.0.
+    /// No gateway has chosen. The holder is a worker or middleware, which has declared its journal.
     #[default]
     Unchosen,
     /// Every attempt takes the ordinary path, because of `journal = "always"`.
@@ -54,7 +52,8 @@ pub enum Access {
     Existing,
     /// The attempt has the prefix, and a report has shown the request's journal.
     Known,
-    /// The attempt has the prefix, because a library of 0.6.0 has asked for that.
+    /// The attempt has the prefix, because a library has asked for that on the ordinary path. Only
+    /// [`Miss::NeedsPrefix`](super::Miss::NeedsPrefix) leads here.
     Admitted,
 }
 
@@ -69,15 +68,14 @@ impl Access {
         matches!(self, Self::Lookup | Self::Existing)
     }
 
-    /// The header's parameter `entry`. Without it, a library checks that nothing in its process has
-    /// seen the prefix, as release 0.6.0 does.
+    /// The header's parameter `entry`. A library refuses a prefixed request without it.
     pub const fn entry(self) -> Option<&'static str> {
         match self {
-            Self::Unchosen | Self::Admitted => None,
+            Self::Unchosen => None,
             Self::Always => Some("always"),
             Self::Unused | Self::Ordinary => Some("ordinary"),
             Self::Lookup | Self::Existing => Some("existing"),
-            Self::Known => Some("known"),
+            Self::Known | Self::Admitted => Some("known"),
         }
     }
 
@@ -192,7 +190,7 @@ impl Journal {
         }
     }
 
-    /// Notes that a library of 0.6.0 has received the ordinary attempt, so the proxies admit it.
+    /// Notes that a library has received the ordinary attempt, so the proxies admit it.
     pub(crate) fn note_admission(&mut self) {
         if self.access() == Access::Unused {
             self.set_access(Access::Admitted);

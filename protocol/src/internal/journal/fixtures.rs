@@ -20,8 +20,8 @@ pub(crate) fn changed<T>(mut value: T, change: impl FnOnce(&mut T)) -> T {
     value
 }
 
-/// The journal of a first attempt, without the setting `journal`.
-pub(crate) fn inferred() -> Journal {
+/// The journal of a first attempt that began without the setting `journal`.
+pub(crate) fn unpinned() -> Journal {
     Journal {
         key: [1; 16],
         since: SINCE,
@@ -54,11 +54,16 @@ pub(crate) fn inferred() -> Journal {
 pub(crate) fn pinned_to(database: &str, access: Access) -> Journal {
     let pin = changed(Pin::new(access), |pin| pin.database = database.to_owned());
     let steps = Steps { coverage: Coverage::Earlier, ..Steps::default() };
-    Journal { pin: Some(pin), steps, ..inferred() }
+    Journal { pin: Some(pin), steps, ..unpinned() }
 }
 
 pub(crate) fn required(access: Access) -> Journal {
     pinned_to(PINNED, access)
+}
+
+/// The journal of a first attempt under `journal = "always"`.
+pub(crate) fn always() -> Journal {
+    required(Access::Always)
 }
 
 /// A required journal whose database may have steps.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Access, Database, Journal, Marker, inferred, required};
+use super::{Access, Database, Journal, Marker, required};
 use crate::cause::Cause;
 use crate::internal::steps::{Report, Step};
 
@@ -46,10 +46,6 @@ pub enum Progress {
     StartsOver,
     /// The request succeeded without a marker, so its handler keeps no journal.
     Unjournaled,
-    /// The only attempt was rejected before its journal began.
-    Rejected,
-    /// This attempt was rejected before its journal began, which says nothing about earlier ones.
-    Inconclusive,
     /// The attempt failed in a way that may not last.
     Failed,
     /// The response does not come from the request's journal, and the record must know why.
@@ -88,7 +84,8 @@ pub enum Miss {
     /// The attempt could only continue a journal, and the pinned database has none.
     #[serde(serialize_with = "crate::internal::envelope::unit_since::<11, _>")]
     Absent,
-    /// A library of 0.6.0 has received an ordinary attempt, and wants the prefix.
+    /// The library wants the prefix for an ordinary attempt. Only a process of 0.12.0 or a stored
+    /// log has this variant.
     #[serde(serialize_with = "crate::internal::envelope::unit_since::<11, _>")]
     NeedsPrefix,
     /// A rejection of the ordinary path without a marker, as by a proxy. No earlier attempt has
@@ -103,7 +100,8 @@ pub enum Miss {
         /// Whether the operation's rules take it to have had no effect.
         is_retryable: bool,
     },
-    /// A 500 before `begin`, of a request whose journal is not required and has begun earlier.
+    /// A 500 before `begin`, of a request whose journal has no pin and has begun earlier. It has
+    /// the same sources as `NeedsPrefix`.
     #[serde(serialize_with = "crate::internal::envelope::unit_since::<11, _>")]
     EarlyError,
     /// A proxy's error proves that it has not forwarded an ordinary attempt.
@@ -113,15 +111,11 @@ pub enum Miss {
 impl Journal {
     /// How to read the response to the current grant.
     pub fn expectation(&self) -> Expectation {
-        let needs_complete = match self.pin {
-            Some(_) => self.may_have_begun() || self.is_revived,
-            None => self.is_continued && self.is_known_to_be_kept(),
-        };
         let lost_steps = self.steps.lost.iter().flat_map(|report| report.steps.iter().flatten());
         let lost_calls = lost_steps.filter(|step| may_have_called(step));
         Expectation {
             is_continued: self.may_have_begun(),
-            needs_complete,
+            needs_complete: self.may_have_begun() || self.is_revived,
             doubts_rejection: self.is_lost && !self.allows_rejection,
             lost_calls: lost_calls.map(|step| step.name.clone()).collect(),
             database: self.pin.as_ref().map(|pin| pin.database.clone()),
@@ -135,9 +129,11 @@ impl Journal {
 impl Expectation {
     /// Classifies a response by its status, the value of its marker and the report in that.
     pub fn read(&self, status: u16, marker: Option<&str>, report: Option<&Report>) -> Progress {
-        let progress = match &self.database {
-            Some(pin) => required::read(self, pin, status, marker.unwrap_or_default()),
-            None => inferred::read(self, status, marker.unwrap_or_default()),
+        let progress = match (&self.database, marker.and_then(Marker::parse)) {
+            (Some(pin), _) => required::read(self, pin, status, marker.unwrap_or_default()),
+            // An attempt that began before an upgrade may have no pin. Only its marker counts.
+            (None, Some(marker)) => Progress::marked(status, marker),
+            (None, None) => Progress::Failed,
         };
         let starts_over = marker.is_some_and(|value| super::has_flag(value, "start-over"));
         let is_behind = report.is_some_and(|report| report.reason.as_deref() == Some("behind"));
@@ -181,17 +177,11 @@ fn may_have_called(step: &Step) -> bool {
 }
 
 impl Progress {
-    /// Classifies a response as far as both modes agree. See [`Journal::may_have_begun`] for
-    /// `is_continued`.
-    pub fn of(status: u16, marker: Option<Marker>, is_continued: bool) -> Self {
+    /// Classifies a response that has a marker of the request's journal.
+    pub fn marked(status: u16, marker: Marker) -> Self {
         match (marker, status) {
-            (Some(Marker::Complete), 408 | 425 | 429 | 500..) => Self::Marked(Marker::Incomplete),
-            (Some(marker), _) => Self::Marked(marker),
-            (None, 200..300) => Self::Unjournaled,
-            (None, 408 | 500..) => Self::Failed,
-            (None, _) if !is_continued => Self::Rejected,
-            (None, 409 | 425 | 429) => Self::Failed,
-            (None, _) => Self::Inconclusive,
+            (Marker::Complete, 408 | 425 | 429 | 500..) => Self::Marked(Marker::Incomplete),
+            (marker, _) => Self::Marked(marker),
         }
     }
 
@@ -204,7 +194,7 @@ impl Progress {
     /// Whether the operation's ordinary rules store or release the response.
     pub const fn is_outcome(&self) -> bool {
         matches!(self.marker(), Some(Marker::Complete))
-            || matches!(self, Self::Unjournaled | Self::Rejected)
+            || matches!(self, Self::Unjournaled)
             || matches!(self, Self::Missed(miss) if miss.is_outcome())
     }
 
@@ -230,7 +220,7 @@ impl Progress {
                 | Miss::UnmarkedError(status)
                 | Miss::Rejection { status, .. },
             ) => is_temporary(*status),
-            Self::Missed(Miss::Unstarted | Miss::EarlyError | Miss::Unforwarded(_)) => true,
+            Self::Missed(Miss::Unstarted | Miss::Unforwarded(_)) => true,
             _ if self.corrects_attempt() => true,
             other => matches!(other, Self::Marked(Marker::Incomplete) | Self::Failed),
         }
@@ -243,7 +233,7 @@ impl Progress {
 
     /// Whether the library only says where or how to send the request, which is no failure.
     pub const fn corrects_attempt(&self) -> bool {
-        matches!(self, Self::Missed(Miss::WrongDatabase { .. } | Miss::Absent | Miss::NeedsPrefix))
+        matches!(self, Self::Missed(Miss::WrongDatabase { .. } | Miss::Absent))
     }
 }
 
@@ -251,20 +241,6 @@ impl Miss {
     /// Whether the operation's ordinary rules store or release the response.
     pub const fn is_outcome(&self) -> bool {
         matches!(self, Self::Answered | Self::Denied)
-    }
-
-    /// The nearest value that release 0.6.0 reads; `None` if its shards need none.
-    pub fn for_release_0_6(&self) -> Option<Self> {
-        Some(match self.clone() {
-            Self::Denied | Self::Rejection { .. } | Self::Unforwarded(_) => return None,
-            Self::Absent | Self::NeedsPrefix => Self::Refused,
-            Self::EarlyError => Self::UnmarkedError(500),
-            Self::WrongDatabase { database, is_conclusive } => Self::WrongDatabase {
-                database: Database { has_journal: false, ..database },
-                is_conclusive,
-            },
-            released => released,
-        })
     }
 
     /// Whether the attempt provably ran no step. A missing marker proves nothing, because a proxy

@@ -21,6 +21,8 @@
 //!   one. *Prevents:* a restore and a failover together repeat a request.
 //! - The first claim fixes the mode. *Prevents:* after a policy change, old code runs a request
 //!   that has steps.
+//! - A stored request whose journal has no pin is not resumed. *Prevents:* a second database
+//!   repeats its steps.
 
 use serde::{Deserialize, Serialize};
 
@@ -147,7 +149,7 @@ pub(super) fn read(expected: &Expectation, pin: &str, status: u16, value: &str) 
     let named = parameter(value, "database");
     // A library that does not repeat the pin has not checked it.
     if let Some(marker) = Marker::parse(value).filter(|_| named == Some(pin)) {
-        return Progress::of(status, Some(marker), expected.is_continued);
+        return Progress::marked(status, marker);
     }
 
     let is_final = match status {
@@ -156,8 +158,6 @@ pub(super) fn read(expected: &Expectation, pin: &str, status: u16, value: &str) 
         _ => !expected.is_continued,
     };
     let is_ordinary = expected.access.is_ordinary();
-    let wants_prefix =
-        expected.access == Access::Ordinary && parameter(value, "reason") == Some("prefix");
     Progress::Missed(match word(value) {
         "not-begun" if is_final => Miss::Answered,
         // A wrapper that marks every route may be around a proxy, whose upstream has begun.
@@ -167,7 +167,6 @@ pub(super) fn read(expected: &Expectation, pin: &str, status: u16, value: &str) 
         "not-begun" => Miss::NotBegun(status),
         "incomplete" if has_flag(value, "unstarted") => Miss::Unstarted,
         "missing" if named == Some(pin) => Miss::Absent,
-        "refused" if wants_prefix => Miss::NeedsPrefix,
         "refused" => Miss::Refused,
         "wrong-database" if let Some(id) = named.filter(|id| is_database_id(id)) => {
             let has_journal = has_flag(value, "has-journal");

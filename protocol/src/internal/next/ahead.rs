@@ -27,12 +27,10 @@ pub fn is_left_to_cluster(
         ClientResponse::Unreachable { .. } => journal.is_continued,
         other => *other == ClientResponse::OutcomePending,
     };
-    let keeps_journal = journal.excludes_old_code() || has_journal.unwrap_or(journal.is_required());
 
     is_unfinished
         && (journal.is_continued || has_sent)
-        && keeps_journal
-        && !attempts.awaits_marker()
+        && journal.is_kept_by_handler(has_journal)
         && attempts.progress().is_none_or(Progress::invites_resend)
 }
 

@@ -61,7 +61,7 @@ pub enum Reason {
     JournalMissing,
     /// Its database has no journal of it, so either nothing ran or code without the journal did.
     JournalAbsent,
-    /// Its operation no longer has `on_unknown = "resume"`.
+    /// Its operation no longer has `on_unknown = "resume"`, or it began without `journal`.
     ResumeRemoved,
 }
 

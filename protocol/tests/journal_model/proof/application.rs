@@ -119,7 +119,7 @@ impl Application {
             }
             Code::DatabaseDown => Some(Response::plain(500, Some("incomplete; unstarted"))),
             Code::EarlyReturn if !self.journals.is_empty() => {
-                Some(Response::plain(201, header.is_required().then_some("not-begun")))
+                Some(Response::plain(201, Some("not-begun")))
             }
             Code::MarkerDropped => {
                 let response = self.attempt(run, header, code, database, ending)?;

@@ -36,8 +36,8 @@ pub(super) enum Event {
     Accept,
     Backup,
     Restore,
-    /// The policy no longer requires a journal.
-    Unrequire,
+    /// The policy had no `journal` until now, which allows one attempt without a pin.
+    Declare,
     /// The reconciler finds the saved order.
     Lookup,
     Release,
@@ -147,8 +147,8 @@ impl World {
             false => Sender::Gateway(self.database(run, self.hint)),
         };
         // The shard compares bodies only for a required journal.
-        let is_required =
-            run.is_required && run.has(Rule::SameBody) && !self.has_seen(run, Event::Unrequire);
+        let is_required = run.has(Rule::SameBody) && !self.awaits(run, Event::Declare);
+        (!self.awaits(run, Event::Declare) || self.attempts == 0).then_some(())?;
         let access = match run.is_always {
             _ if self.awaits(run, Event::Upgrade) || !run.has(Rule::OrdinaryFirst) => {
                 Access::Unchosen
@@ -160,7 +160,7 @@ impl World {
             access,
             sender: Some(sender),
             is_required,
-            has_shown_marker: run.has(Rule::OperationShowsMarker),
+            needs_pin: is_required && run.has(Rule::UnpinnedWaits),
             spans_restore: true,
             ..JournalClaim::new(&name(0), RETENTION)
         };
@@ -168,8 +168,7 @@ impl World {
         self.attempts += 1;
         self.cluster.wait(Millis::new(2));
         let (grant, header) = self.cluster.claim(0, self.attempts, body, Some(claim))?;
-        let mut header = header?;
-        header.pin.take_if(|_| !is_required && !run.has(Rule::ModeForLife));
+        let header = header?;
 
         if let Some(response) = self.application.serve(run, &header, code, database, ending) {
             let mut expected = header.expectation();
@@ -264,8 +263,6 @@ impl World {
                 self.cluster.restore(std::mem::take(&mut self.backup));
                 self.stored = None;
             }
-            // A request that begins later has no protection from old code.
-            Event::Unrequire => self.generation().map(drop)?,
             Event::Lookup
                 if self.generation()?.has_open_journal() && run.has(Rule::ReconcilerSkips) => {}
             Event::Lookup => self.resolve(Verdict::Completed(response(201)), Handover::SameKey)?,
@@ -289,7 +286,7 @@ impl World {
             Event::Expire => self.expire(run),
             Event::Force if self.application.has_run_plainly => return None,
             Event::Force => self.force()?,
-            Event::ChangeBody | Event::Upgrade | Event::OldCodeReturns => {}
+            Event::ChangeBody | Event::Declare | Event::Upgrade | Event::OldCodeReturns => {}
         }
         Some(())
     }

@@ -108,7 +108,10 @@ fn live_key_keeps_its_journal_and_its_forwarded_key() {
     run(async {
         let upstream = Upstream::start().await;
         let policy = |name: &str, line: &str| {
-            let resume = format!("on_unknown = 'resume'\n{}", line.replace("FORMER", "payouts"));
+            let resume = format!(
+                "on_unknown = 'resume'\njournal = 'always'\n{}",
+                line.replace("FORMER", "payouts")
+            );
             let takeover = format!(
                 "on_unknown = 'takeover'\nforward.key = 'scoped'\n{}\n\
                  downstream = [{{ idempotent = true }}]",

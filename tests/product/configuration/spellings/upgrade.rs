@@ -38,13 +38,9 @@ async fn check_replays(cluster: &Cluster) {
     }
 }
 
-/// What identifies a request to the API: its derived key and its journal.
-fn identity(grant: &Value) -> (&Value, String) {
+fn derived_key(grant: &Value) -> &Value {
     let headers = grant["headers"].as_array().unwrap_or_else(|| panic!("no grant: {grant}"));
-    let without = |journal: String, flag| journal.replace(flag, "");
-    let flags = ["; report", "; continued", "; stores"];
-    let journal = flags.into_iter().fold(grant["journal"].to_string(), without);
-    (headers.iter().find(|it| it[0] == "idempotency-key").unwrap(), journal)
+    headers.iter().find(|it| it[0] == "idempotency-key").unwrap()
 }
 
 #[test]
@@ -55,11 +51,12 @@ fn data_directory_of_0_4_0_serves_every_spelling() {
         cluster.start_under(None, 0, &[]);
         cluster.ready().await;
         check_replays(&cluster).await;
-        for (key, path) in [("resumed", "/Checkouts/a@b/"), ("released", "/payments/a@b")] {
-            let first = fs::read(cluster.folder.path().join(format!("{key}.json"))).unwrap();
-            let first: Value = serde_json::from_slice(&first).unwrap();
-            assert_eq!(identity(&claim(&cluster, key, "", path).await), identity(&first));
-        }
+        let first = fs::read(cluster.folder.path().join("released.json")).unwrap();
+        let retry = claim(&cluster, "released", "", "/payments/a@b").await;
+        assert_eq!(derived_key(&retry), derived_key(&serde_json::from_slice(&first).unwrap()));
+        // Its journal has no pin, so finding its record is all that a retry can do.
+        let retry = claim(&cluster, "resumed", "", "/Checkouts/a@b/").await;
+        assert_eq!(retry["response"]["status"], 409, "{retry}");
         // A later naming gives this record the same name, but another fingerprint.
         let policy = fs::read_to_string(cluster.folder.path().join("policy.toml")).unwrap();
         apply(&cluster, &policy.replace("/payments/{id}\"", "/payments/{id}\", name = 'p'")).await;

@@ -26,6 +26,7 @@ mode = "shadow"
 [[operation]]
 match = "POST /resumed"
 on_unknown = "resume"
+journal = "always"
 money = true
 "#;
 

@@ -73,7 +73,9 @@ fn resume_for_is_added_only_with_the_secret() {
     run(async {
         let mut host = Host::new(&Upstream::start().await);
         host.deploy("").await;
-        let resumed = format!("{KEYED_BY_BODY}on_unknown = 'resume'\nresume_for = '1h'\n");
+        let resumed = format!(
+            "{KEYED_BY_BODY}on_unknown = 'resume'\njournal = 'always'\nresume_for = '1h'\n"
+        );
         let option = edit(&host, &policy(&["a"], &resumed));
         host.refuses(option, "set ONCEGATE_SECRET").await;
         host.set("ONCEGATE_SECRET", SECRET);

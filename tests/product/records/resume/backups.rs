@@ -125,21 +125,6 @@ fn operator_accepts_the_successor_of_a_database_and_not_one_that_the_search_has_
     });
 }
 
-#[test]
-fn resuming_without_a_required_journal_gets_a_warning_beside_a_backup() {
-    run(async {
-        let backup = Upstream::start().await;
-        let (cluster, _) = with_backup("", &backup).await;
-        cluster.logged(0, "may run again in the backup").await;
-
-        for (settings, is_warned) in [("", true), (ALWAYS, false)] {
-            std::fs::write(cluster.folder.path().join("checked.toml"), rules(settings)).unwrap();
-            let printed = cluster.cli("config check 1.toml checked.toml").await.unwrap();
-            assert_eq!(printed.contains("resume-in-backup"), is_warned, "{printed}");
-        }
-    });
-}
-
 /// How a backup replica fails while its API is down.
 #[derive(Clone, Copy, Debug)]
 enum Outage {

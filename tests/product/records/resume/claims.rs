@@ -5,12 +5,21 @@ use serde_json::json;
 use super::*;
 use crate::support::fresh_key;
 use crate::support::http::claims;
+use crate::support::upstream::with_pin;
 
 /// Lets middleware claim without a caller, and so share records with the gateway.
 pub(super) const ANONYMOUS: &str = "tenant = 'a'";
 
+/// Calls the claims API like a library whose journal is in the database `a`, unless `more` has
+/// another `journal_database`.
 pub(super) async fn call(cluster: &Cluster, path: &str, mut body: Value, more: Value) -> Value {
+    if matches!(path, "" | "/http") {
+        body["journal_database"] = "a".into();
+    }
     body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    if let Some(marker) = body["journal"].as_str() {
+        body["journal"] = with_pin(marker, "a").into();
+    }
     claims(cluster.api(0), "a", &format!("/v1/claims{path}"), &body).await.unwrap().json()
 }
 
@@ -27,7 +36,7 @@ pub(super) async fn complete_http(cluster: &Cluster, grant: &Value, fields: Valu
 }
 
 pub(super) fn response(status: u16, marker: Option<&str>) -> Value {
-    let headers = Vec::from_iter(marker.map(|it| (JOURNAL, it)));
+    let headers = Vec::from_iter(marker.map(|it| (JOURNAL, with_pin(it, "a"))));
     json!({ "response": { "status": status, "headers": headers, "body_base64": "" } })
 }
 
@@ -108,7 +117,7 @@ fn middleware_resumes_and_shows_the_marker_only_to_a_gateway() {
 #[test]
 fn handler_exception_has_its_own_cause() {
     run(async {
-        let closed = rules(ANONYMOUS).replace("'resume'", "'fail_closed'");
+        let closed = without_resume(&rules(ANONYMOUS));
         let cluster = Setup::single(closed, Upstream::start().await.address).start().await;
         complete_http(&cluster, &claim_http(&cluster, "k", &[]).await, json!({})).await;
         let (path, token) =

@@ -68,7 +68,7 @@ fn request_is_not_resumed_once_its_operation_fails_closed() {
         let (cluster, upstream) = start("").await;
         script(&upstream, &[(502, ""), (403, "")]);
         assert_eq!(Order::new("k").post(cluster.gateway(0)).await.code(), "outcome-unknown");
-        let closed = rules("").replace("'resume'", "'fail_closed'");
+        let closed = without_resume(&rules(""));
         apply(&cluster, &closed).await;
         assert_eq!(Order::new("k").post(cluster.gateway(0)).await.code(), "outcome-indeterminate");
     });
@@ -79,7 +79,8 @@ fn restore_quarantines_only_operations_whose_journals_may_differ() {
     run(async {
         let others = |renamed, adopted| {
             format!(
-                "[[operation]]\nmatch = 'POST /renamed'\non_unknown = 'resume'\n{renamed}\n\
+                "[[operation]]\nmatch = 'POST /renamed'\non_unknown = 'resume'\n\
+                 journal = 'always'\n{renamed}\n\
                  [[operation]]\nmatch = 'POST /adopted'\n{adopted}\n"
             )
         };
@@ -94,7 +95,8 @@ fn restore_quarantines_only_operations_whose_journals_may_differ() {
         }
 
         cluster.kill(0);
-        let current = rules(&others("isolate = 'credential'", "on_unknown = 'resume'"));
+        let current =
+            rules(&others("isolate = 'credential'", "on_unknown = 'resume'\njournal = 'always'"));
         std::fs::write(cluster.folder.path().join("policy.toml"), current).unwrap();
         std::fs::remove_dir_all(cluster.folder.path().join("data")).unwrap();
         cluster.start(0, &[]);
@@ -160,7 +162,7 @@ fn policy_change_keeps_journal_keys_after_a_restore() {
     run(async {
         let (cluster, _upstream) = restored("").await;
         let renamed = rules("").replace("'orders'", "'purchases'");
-        for changed in [renamed.clone(), rules("").replace("'resume'", "'fail_closed'")] {
+        for changed in [renamed.clone(), without_resume(&rules(""))] {
             let refused = cluster.apply(0, &changed, false).await;
             assert_eq!(refused.status, 409);
             assert!(refused.text().contains("restored backup"), "{}", refused.text());

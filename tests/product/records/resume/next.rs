@@ -75,7 +75,7 @@ fn release_that_leaves_the_key_blocked_fails_with_the_remedy() {
         };
         waits_for("retry").await;
 
-        apply(&cluster, &rules("").replace("on_unknown = 'resume'", "")).await;
+        apply(&cluster, &without_resume(&rules(""))).await;
         waits_for("resume_removed").await;
         assert_eq!(record(&cluster, "k").await["resumable"], Value::Null);
 

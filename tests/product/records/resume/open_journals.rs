@@ -1,4 +1,4 @@
-//! Only `complete` or an operator ends an open journal, even if the policy does not require one.
+//! Only `complete` or an operator ends an open journal.
 
 use serde_json::json;
 
@@ -25,7 +25,6 @@ fn early_success_is_not_stored_after_an_error_or_a_crash() {
             Order::new(&crate::support::fresh_key()).post(cluster.gateway(0)).await;
             change(&cluster, key, "resume --force").await;
             assert_eq!(Order::new(key).post(cluster.gateway(0)).await.status, 201);
-            assert!(last_header(&upstream).contains("; continued"));
         }
     });
 }
@@ -94,44 +93,7 @@ fn journal_that_lacks_an_open_step_stays_behind_until_it_is_accepted() {
 
         records(&cluster, "accept-database --operation orders --reason restored").await;
         let header = attempt(&cluster, "k", "complete").await;
-        assert!(header.ends_with("; began=77; continued; lost; stores; report"), "{header}");
-    });
-}
-
-#[test]
-fn unmarked_error_is_resent_only_after_a_marker_and_at_most_twice() {
-    run(async {
-        let (cluster, upstream) = failing(STORED).await;
-        upstream.on("/orders", |_, attempt| {
-            let response = match (attempt.key.parse::<u16>(), attempt.attempt) {
-                (Ok(_), 1) => Response::builder().status(502),
-                (Ok(status), _) => Response::builder().status(status),
-                (Err(_), _) => Response::builder().status(201).header(JOURNAL, "complete"),
-            };
-            response.body(whole("")).unwrap()
-        });
-        let gateway = cluster.gateway(0);
-        let show_marker =
-            async || Order::new(&format!("k{}", crate::support::fresh_key())).post(gateway).await;
-        show_marker().await;
-        let obstacle = async |key| {
-            found(&cluster, key).await["progress"]["stored_request"]["obstacle"].clone()
-        };
-        for key in ["303", "500"] {
-            assert!(Order::new(key).post(gateway).await.json().get("resume_for_ms").is_none());
-            until("it waits for a marker", async || obstacle(key).await == "no_journal").await;
-            assert_eq!(upstream.executions(key), 2);
-        }
-        for key in ["303", "500"] {
-            until("markers no longer help", async || {
-                show_marker().await;
-                upstream.executions(key) >= 4 && obstacle(key).await == "no_journal"
-            })
-            .await;
-            show_marker().await;
-            assert_eq!(found(&cluster, key).await["next"]["actor"], "operator");
-            assert_eq!(upstream.executions(key), 4);
-        }
+        assert!(header.ends_with("; began=77; lost; stores; report"), "{header}");
     });
 }
 
@@ -239,16 +201,6 @@ fn success_of_a_lost_journal_waits_if_it_may_hide_a_call() {
 }
 
 #[test]
-fn unmarked_success_after_a_crash_is_logged_if_no_journal_is_known() {
-    run(async {
-        let (cluster, upstream) = start("").await;
-        script(&upstream, &[(502, ""), (200, "")]);
-        assert_eq!(Order::new("k").post(cluster.gateway(0)).await.status, 200);
-        until("it is logged", async || cluster.log(0).contains("check this request")).await;
-    });
-}
-
-#[test]
 fn early_success_is_not_stored_as_the_first_response_after_a_restore() {
     run(async {
         let (mut cluster, upstream) = start("").await;
@@ -283,13 +235,6 @@ fn errors_before_begin_do_not_end_the_resends_of_a_journal_that_has_begun() {
             }
         });
         Order::new("k").post(cluster.gateway(0)).await;
-
-        // The handler may have been rolled back, so each resend still waits for another marker.
-        assert_eq!(upstream.executions("k"), 2);
-        until("the order is saved", async || {
-            Order::new(&crate::support::fresh_key()).post(cluster.gateway(0)).await;
-            found(&cluster, "k").await["state"] == "completed"
-        })
-        .await;
+        super::stored::completed(&cluster, "k").await;
     });
 }

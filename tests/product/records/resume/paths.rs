@@ -138,7 +138,7 @@ fn unmarked_success_under_always_stops_resends_until_the_next_marker() {
 }
 
 #[test]
-fn library_of_0_6_0_begins_a_journal_only_after_it_has_seen_the_ordinary_path() {
+fn library_of_0_6_0_begins_no_journal() {
     run(async {
         let (cluster, upstream) = start(REQUIRED).await;
         upstream.on(PREFIXED, |_, attempt| {
@@ -154,9 +154,9 @@ fn library_of_0_6_0_begins_a_journal_only_after_it_has_seen_the_ordinary_path() 
             Response::builder().status(status).header(JOURNAL, marker).body(whole("")).unwrap()
         });
         script(&upstream, &[(404, "refused; reason=\"prefix\"")]);
-        assert_eq!(post(&cluster, "admitted").await.status, 201);
-        assert_eq!(entries(&upstream, "admitted"), ["ordinary", "", ""]);
-        assert!(metrics(&cluster).await.contains("marker=\"refused\"} 0"));
+        assert_eq!(post(&cluster, "refused").await.code(), "outcome-unknown");
+        assert!(entries(&upstream, "refused").iter().all(|entry| entry == "ordinary"));
+        cluster.logged(0, "upgrade a library of 0.6.0").await;
 
         script(&upstream, &[(502, "")]);
         assert_eq!(post(&cluster, "unchecked").await.code(), "outcome-indeterminate");

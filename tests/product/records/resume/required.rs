@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use protocol::internal::journal::parameter;
 use serde_json::json;
 
-use super::claims::{ANONYMOUS, call, claim_http, complete_http, marker, response};
+use super::claims::{ANONYMOUS, call, complete_http, marker, response};
 use super::repairs::records;
 use super::stored::{STORED, completed, failing, found};
 use super::*;
@@ -281,7 +281,10 @@ fn worker_runs_only_in_the_database_that_it_declares_first() {
 fn middleware_declares_its_journal_and_checks_the_pin_of_a_gateway() {
     run(async {
         let (cluster, _) = start(&format!("{REQUIRED}{ANONYMOUS}")).await;
-        assert_eq!(claim_http(&cluster, "k", &[]).await["response"]["status"], 503);
+        let request = json!({ "method": "POST", "target": "/orders", "body_base64": "" });
+        let headers = [("idempotency-key", "k")];
+        let undeclared = json!({ "attempt": "1", "headers": headers, "journal_database": null });
+        assert_eq!(call(&cluster, "/http", request, undeclared).await["response"]["status"], 503);
         let claim_as = async |pin, entry| {
             let journal = format!("\"other\"; required; database=\"{pin}\"; entry={entry}");
             let headers =

@@ -215,7 +215,7 @@ fn operator_is_told_how_to_find_and_release_a_request_that_is_being_resent() {
         // An attempt may change the fence meanwhile.
         until("it names the remedy", async || refusal().await.contains("pause it")).await;
 
-        apply(&cluster, &rules("").replace("'resume'", "'fail_closed'")).await;
+        apply(&cluster, &without_resume(&rules(""))).await;
         until("it names the wait", async || refusal().await.contains("executing until")).await;
     });
 }
@@ -385,8 +385,8 @@ fn nothing_is_stored_or_sent_without_an_encryption_key() {
 fn policy_that_adds_both_settings_at_once_warns_of_processes_that_are_cut_off() {
     run(async {
         let (cluster, _upstream) = failing(STORED).await;
-        for (before, warns) in [("'resume'", false), ("'fail_closed'", true)] {
-            apply(&cluster, &rules("").replace("'resume'", before)).await;
+        for (before, warns) in [(rules(""), false), (without_resume(&rules("")), true)] {
+            apply(&cluster, &before).await;
             let applied = cluster.apply(0, &rules(STORED), false).await;
             assert_eq!(applied.text().contains("resume-for-added"), warns, "{applied:?}");
         }

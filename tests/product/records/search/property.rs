@@ -25,9 +25,16 @@ const QUERIES: usize = 300;
 const OPERATIONS: [(&str, &str); 5] = [
     ("plain", ""),
     ("indexed", "references = ['/order']"),
-    ("resumed", "on_unknown = 'resume'"),
-    ("natural", "on_unknown = 'resume'\nnatural_key = ['/ending']\nreferences = ['/order']"),
-    ("stored", "on_unknown = 'resume'\nresume_for = '1h'\nreferences = ['/order']"),
+    ("resumed", "on_unknown = 'resume'\njournal = 'always'"),
+    (
+        "natural",
+        "on_unknown = 'resume'\njournal = 'always'\nnatural_key = ['/ending']\n\
+         references = ['/order']",
+    ),
+    (
+        "stored",
+        "on_unknown = 'resume'\njournal = 'always'\nresume_for = '1h'\nreferences = ['/order']",
+    ),
 ];
 
 /// The path of each way to end, with its status and marker.

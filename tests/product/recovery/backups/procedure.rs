@@ -52,7 +52,7 @@ impl Api {
             OPERATIONS.map(|it| format!("[[operation]]\nmatch = 'POST /{it}'\nname = '{it}'"));
         let [payments, transfers, emails] = listed;
         let operations = format!(
-            "{SHORT}{emails}\n{transfers}\non_unknown = 'resume'\n{payments}\n\
+            "{SHORT}{emails}\n{transfers}\non_unknown = 'resume'\njournal = 'always'\n{payments}\n\
              forward.key = 'scoped'\n[operation.reconcile]\n\
              url = 'http://{lookups}/{{upstream_key}}'\nfound.'/state' = 'paid'\n\
              not_found.'/state' = 'none'\nresponse.status = 201\nrelease_after = '1s'\n"

@@ -107,7 +107,7 @@ fn miss_releases_no_key_whose_age_a_step_back_has_hidden() {
 fn node_that_has_missed_an_outage_serves_new_payments_and_takes_over_no_old_key() {
     run(async {
         let mut nodes = Skewed::start(3, 0).await;
-        let settings = "on_unknown = 'resume'\nretention = '7d'\n\
+        let settings = "on_unknown = 'resume'\njournal = 'always'\nretention = '7d'\n\
                         [[operation]]\nmatch = 'POST /charges'\non_unknown = 'takeover'\n\
                         downstream = [{ idempotent = true, retention = '24h' }]\n";
         nodes.configure(settings).await;

@@ -16,7 +16,7 @@ fn is_granted(generation: &Generation, claim: Claim) -> bool {
 
 /// A key that an operator has released with its journal, under the watermark `index`.
 fn released_with_journal(index: u64) -> Generation {
-    let generation = resuming(QUEUED, inferred()).handed_over(Handover::SameKey);
+    let generation = resuming(QUEUED, unpinned()).handed_over(Handover::SameKey);
     let Record::Live(freed) = generation.freed(&Context { index, ..CONTEXT }) else {
         panic!("the journal is lost")
     };
@@ -38,7 +38,7 @@ fn released_request_continues_its_journal_and_does_not_run_without_it() {
     let freed = released_with_journal(1);
     let retried = stored(&freed, &Command::Claim(retry_with(journal_claim())));
     assert!(retried.tainted);
-    assert_eq!(retried.journal.unwrap().key, inferred().key);
+    assert_eq!(retried.journal.unwrap().key, unpinned().key);
     assert_eq!(outcome(&freed, retry()), Outcome::Indeterminate);
 }
 
@@ -70,7 +70,7 @@ fn retry_of_a_released_request_starts_a_trail_only_in_quarantine() {
 
 #[test]
 fn release_that_ended_a_journal_lapses_only_after_its_last_moment() {
-    let freed = resuming(QUEUED, inferred()).with_ended_journal().freed(&CONTEXT);
+    let freed = resuming(QUEUED, unpinned()).with_ended_journal().freed(&CONTEXT);
     let Record::Live(generation) = &freed else { panic!("the count of journals is lost") };
     let last = generation.release.unwrap().keep_until;
     assert!(matches!(Row::at(last, Some(&freed)), Row::Released(..)));
@@ -85,8 +85,8 @@ fn next_request_is_restored_only_if_the_freed_key_had_a_restored_journal() {
         let claim = retry_with(JournalClaim { restored_until: Timestamp::MAX, ..journal_claim() });
         written(decide(&CONTEXT, Some(&freed), &Command::Claim(claim))).has_restored_journal()
     };
-    assert!(is_restored(restored(inferred())));
-    assert!(!is_restored(inferred()));
+    assert!(is_restored(restored(unpinned())));
+    assert!(!is_restored(unpinned()));
 }
 
 #[test]
@@ -104,9 +104,9 @@ fn holders_lasting_claim_confirms_its_provisional_grant() {
 #[test]
 fn takeover_needs_a_journal_if_the_request_has_one_or_no_client_asked() {
     let background = retry_with(JournalClaim { is_background: true, ..journal_claim() });
-    assert!(is_granted(&resuming(OVER, inferred()), retry_with(journal_claim())));
+    assert!(is_granted(&resuming(OVER, unpinned()), retry_with(journal_claim())));
     assert!(is_granted(&deduplicated(OVER, true), retry()));
-    assert_eq!(outcome(&resuming(OVER, inferred()), retry()), Outcome::Indeterminate);
+    assert_eq!(outcome(&resuming(OVER, unpinned()), retry()), Outcome::Indeterminate);
     assert_eq!(outcome(&deduplicated(OVER, true), background), Outcome::Indeterminate);
     let undeclared = retry_with(journal_claim());
     assert_eq!(
@@ -117,7 +117,7 @@ fn takeover_needs_a_journal_if_the_request_has_one_or_no_client_asked() {
 
 #[test]
 fn pause_after_crashes_holds_back_only_a_clients_retry_that_limits_them() {
-    let crashed = resuming(OVER, Journal { crashes: 1, ..inferred() }).caused_by(Cause::Reset);
+    let crashed = resuming(OVER, Journal { crashes: 1, ..unpinned() }).caused_by(Cause::Reset);
     let crashed = Generation { granted_at: NOW, ..crashed };
     let claim = |limits_crashes, resends| {
         retry_with(JournalClaim { limits_crashes, resends, ..journal_claim() })

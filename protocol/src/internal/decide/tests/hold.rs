@@ -85,9 +85,9 @@ fn only_a_provisional_grant_is_withdrawn() {
 fn crashing_blocks_only_a_request_that_would_be_resumed() {
     let stop =
         |journal, cause| stored(&resuming(LEASED, journal), &unknown(cause)).journal.unwrap().stop;
-    assert_eq!(stop(inferred(), Cause::Crashing), Some(Stop::Blocked(None)));
-    assert_eq!(stop(inferred(), Cause::Reset), None);
-    let unjournaled = stopped(inferred(), Stop::Unjournaled);
+    assert_eq!(stop(unpinned(), Cause::Crashing), Some(Stop::Blocked(None)));
+    assert_eq!(stop(unpinned(), Cause::Reset), None);
+    let unjournaled = stopped(unpinned(), Stop::Unjournaled);
     assert_eq!(stop(unjournaled, Cause::Crashing), Some(Stop::Unjournaled));
 }
 
@@ -100,7 +100,7 @@ fn unknown_outcome_frees_only_a_shadow_key() {
 
 #[test]
 fn unknown_outcome_allows_a_takeover_by_deduplication_or_by_a_journal_of_any_age() {
-    let old = Journal { since: Timestamp::ZERO, ..inferred() };
+    let old = Journal { since: Timestamp::ZERO, ..unpinned() };
     for (generation, takeover) in [
         (deduplicated(LEASED, false), true),
         (deduplicated(OVER, false), true),

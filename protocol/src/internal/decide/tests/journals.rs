@@ -51,9 +51,9 @@ fn new_journal_starts_after_a_request_that_ended_in_the_same_millisecond() {
 fn expiry_is_renewed_only_for_the_same_journal_and_if_that_never_began() {
     let claim = retry_with(JournalClaim { clock_lag: Some(MINUTE), ..journal_claim() });
     let added = |previous: Journal| {
-        changed(inferred(), |it| it.renew_if_unused(&previous, &CONTEXT, &claim)).added_retention
+        changed(unpinned(), |it| it.renew_if_unused(&previous, &CONTEXT, &claim)).added_retention
     };
-    let expired = || blocked(inferred(), "pruned");
+    let expired = || blocked(unpinned(), "pruned");
     assert_eq!(added(expired()), MINUTE);
     assert_eq!(added(begun(expired())), Millis::ZERO);
     assert_eq!(added(Journal { key: [2; 16], ..expired() }), Millis::ZERO);
@@ -69,15 +69,15 @@ fn attempt_that_may_meet_code_without_the_journal_is_the_last() {
     assert_eq!(stop(required(Access::Always), true), Some(Stop::Unmarked));
     assert_eq!(stop(required(Access::Always), false), None);
     assert_eq!(stop(required(Access::Ordinary), true), None);
-    assert_eq!(stop(inferred(), true), Some(Stop::Unjournaled));
-    assert_eq!(stop(inferred(), false), None);
+    assert_eq!(stop(unpinned(), true), Some(Stop::Unjournaled));
+    assert_eq!(stop(unpinned(), false), None);
 }
 
 #[test]
 fn request_expects_a_marker_from_the_first_grant_that_knew_of_one() {
     let expects = |expects_marker, has_shown_marker| {
         let claim = JournalClaim { has_shown_marker, ..journal_claim() };
-        granted_to(Journal { expects_marker, ..inferred() }, claim).expects_marker
+        granted_to(Journal { expects_marker, ..unpinned() }, claim).expects_marker
     };
     assert!(expects(false, true) && expects(true, false) && expects(true, true));
     assert!(!expects(false, false));
@@ -86,7 +86,7 @@ fn request_expects_a_marker_from_the_first_grant_that_knew_of_one() {
 #[test]
 fn next_attempt_remembers_a_marker_without_a_report_unless_its_sender_is_older() {
     let expects = |cause, claim| {
-        let generation = resuming(OVER, inferred()).caused_by(cause);
+        let generation = resuming(OVER, unpinned()).caused_by(cause);
         generation.continued_journal(&CONTEXT, &retry_with(claim)).unwrap().expects_marker
     };
     assert!(expects(Cause::Incomplete, from_gateway(PINNED)));
@@ -96,7 +96,7 @@ fn next_attempt_remembers_a_marker_without_a_report_unless_its_sender_is_older()
 
 #[test]
 fn generation_outlives_its_release_if_the_next_request_needs_any_part_of_it() {
-    let bare = || resuming(QUEUED, inferred());
+    let bare = || resuming(QUEUED, unpinned());
     assert!(!bare().outlives_release());
     assert!(bare().handed_over(Handover::SameKey).outlives_release());
     assert!(bare().with_ended_journal().outlives_release());
@@ -106,7 +106,7 @@ fn generation_outlives_its_release_if_the_next_request_needs_any_part_of_it() {
 
 #[test]
 fn kept_journal_serves_a_retry_as_a_new_request_until_its_time_ends() {
-    let generation = resuming(QUEUED, Journal { awaits_retry: true, ..inferred() });
+    let generation = resuming(QUEUED, Journal { awaits_retry: true, ..unpinned() });
     let claim = changed(retry_with(journal_claim()), |it| it.terms.retention = Retention::For(DAY));
     let after =
         |span| generation.kept_journal(&Context { now: SINCE.plus(span), ..CONTEXT }, &claim);

@@ -29,14 +29,14 @@ fn is_refused(journal: Journal, miss: Miss) -> bool {
 #[test]
 fn miss_ends_its_grant_so_that_a_second_copy_counts_nothing() {
     let command = missed(Miss::UnmarkedError(500));
-    let ended = stored(&resuming(LEASED, inferred()), &command);
+    let ended = stored(&resuming(LEASED, unpinned()), &command);
     assert!(is_stale(&decided(&ended, &command)));
     assert_eq!(ended.journal.unwrap().unmarked_errors, 1);
 }
 
 #[test]
 fn miss_opens_a_leased_request_and_leaves_a_queued_one_in_the_queue() {
-    let state = |before| stored(&resuming(before, inferred()), &missed(Miss::Unstarted)).state;
+    let state = |before| stored(&resuming(before, unpinned()), &missed(Miss::Unstarted)).state;
     assert!(matches!(state(LEASED), State::Over { .. }));
     assert_eq!(state(QUEUED), QUEUED);
 }
@@ -108,12 +108,12 @@ fn third_unmarked_error_stops_only_a_required_journal() {
     };
     assert_eq!(stop(bound(Known), 1), None);
     assert_eq!(stop(bound(Known), 2), Some(Stop::Unmarked));
-    assert_eq!(stop(inferred(), 2), None);
+    assert_eq!(stop(unpinned(), 2), None);
 }
 
 #[test]
 fn error_before_begin_delays_the_resend_and_is_not_counted() {
-    let journal = after(begun(inferred()), Miss::EarlyError);
+    let journal = after(begun(unpinned()), Miss::EarlyError);
     assert_eq!((journal.unmarked_errors, journal.unmarked_at), (0, Some(NOW)));
 }
 

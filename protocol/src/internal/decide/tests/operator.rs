@@ -40,7 +40,7 @@ fn rejected_after_effects() -> Generation {
         steps: None,
         starts_over: false,
     };
-    stored(&resuming(LEASED, inferred()), &report)
+    stored(&resuming(LEASED, unpinned()), &report)
 }
 
 #[test]
@@ -54,11 +54,11 @@ fn lookups_answer_is_kept_only_for_the_indeterminate_fence_that_was_looked_up() 
 #[test]
 fn verdict_needs_a_request_that_is_queued_or_waits_to_be_resumed() {
     let command = resolve(paid(), Handover::None, true);
-    for generation in [plain(QUEUED), resuming(OVER, inferred())] {
+    for generation in [plain(QUEUED), resuming(OVER, unpinned())] {
         assert_eq!(decided(&generation, &command).outcome, RESOLVED);
     }
     for generation in
-        [resuming(LEASED, inferred()), deduplicated(OVER, true), plain(completed(201))]
+        [resuming(LEASED, unpinned()), deduplicated(OVER, true), plain(completed(201))]
     {
         assert_eq!(decided(&generation, &command), Decision::keep(Outcome::Conflict));
     }
@@ -92,7 +92,7 @@ fn free_key_takes_only_a_release_that_ends_its_rejected_journal() {
         (Decision::keep(Outcome::Conflict), resolve(RELEASE, Handover::SameKey, false));
     assert_eq!(decided(&rejected, &keeping), conflict);
     assert_eq!(decided(&rejected, &resolve(paid(), END_JOURNAL, false)), conflict);
-    let without_rejection = stored(&resuming(QUEUED, inferred()), &keeping);
+    let without_rejection = stored(&resuming(QUEUED, unpinned()), &keeping);
     assert_eq!(decided(&without_rejection, &ending), conflict);
 }
 
@@ -112,8 +112,8 @@ fn release_leaves_a_bare_tombstone_only_without_a_trail_and_any_journal() {
     assert!(leaves_tombstone(&decided(&plain(QUEUED), &command)));
     for generation in [
         plain(QUEUED).with_trail(|_| {}),
-        resuming(QUEUED, inferred()),
-        Generation { journal: None, ..resuming(QUEUED, inferred()).with_ended_journal() },
+        resuming(QUEUED, unpinned()),
+        Generation { journal: None, ..resuming(QUEUED, unpinned()).with_ended_journal() },
     ] {
         assert!(stored(&generation, &command).release.is_some());
     }
@@ -122,7 +122,7 @@ fn release_leaves_a_bare_tombstone_only_without_a_trail_and_any_journal() {
 #[test]
 fn journal_is_ended_only_if_the_operator_asks() {
     let ended = |handover| {
-        stored(&resuming(QUEUED, inferred()), &resolve(paid(), handover, false)).ended_journals()
+        stored(&resuming(QUEUED, unpinned()), &resolve(paid(), handover, false)).ended_journals()
     };
     assert_eq!([END_JOURNAL, Handover::SameKey].map(ended), [1, 0]);
 }
@@ -149,10 +149,10 @@ fn forgotten_outcome_stays_restored_only_if_it_rejected_a_first_attempt() {
     let stays_restored = |status, journal: Journal| {
         stored(&resuming(completed(status), journal), &forget(FENCE)).has_restored_journal()
     };
-    assert!(stays_restored(300, restored(inferred())));
-    assert!(!stays_restored(299, restored(inferred())));
-    assert!(!stays_restored(403, continued(restored(inferred()))));
-    assert!(!stays_restored(403, inferred()));
+    assert!(stays_restored(300, restored(unpinned())));
+    assert!(!stays_restored(299, restored(unpinned())));
+    assert!(!stays_restored(403, continued(restored(unpinned()))));
+    assert!(!stays_restored(403, unpinned()));
     assert!(is_stale(&decided(&plain(completed(201)), &forget(LATER))));
 }
 
@@ -175,7 +175,7 @@ fn full_record_confirms_its_latest_revision_and_takes_no_other() {
 
 #[test]
 fn erasing_an_unfinished_generation_deletes_only_its_own_stored_request() {
-    let without = resuming(QUEUED, inferred());
+    let without = resuming(QUEUED, unpinned());
     let conflict = Decision::keep(Outcome::Conflict);
     let with = scheduled(without.clone());
     assert!(!stored(&with, &erase(FENCE)).stored.unwrap().is_kept());

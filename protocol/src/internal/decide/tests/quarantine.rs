@@ -64,7 +64,7 @@ fn backups_request_is_not_taken_over_under_a_key_that_may_have_changed() {
     assert!(forbids_takeover(&QUARANTINED, &of_backup, &claim));
     assert!(!forbids_takeover(&QUARANTINED, &of_backup, &under(HOLD)));
     assert!(!forbids_takeover(&CONTEXT, &of_backup, &claim));
-    assert!(!forbids_takeover(&QUARANTINED, &resuming(OVER, inferred()), &claim));
+    assert!(!forbids_takeover(&QUARANTINED, &resuming(OVER, unpinned()), &claim));
     let by_client_key = Claim { terms: of_backup.terms, ..claim };
     assert!(!forbids_takeover(&QUARANTINED, &of_backup, &by_client_key));
 }

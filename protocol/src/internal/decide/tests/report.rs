@@ -21,7 +21,7 @@ fn complete_marker_frees_a_tainted_key_only_if_it_has_a_journal() {
     let after = |generation: Generation| {
         decided(&Generation { tainted: true, ..generation }, &marked(Marker::Complete, None))
     };
-    assert!(leaves_tombstone(&after(resuming(LEASED, restored(inferred())))));
+    assert!(leaves_tombstone(&after(resuming(LEASED, restored(unpinned())))));
     assert_eq!(written(after(plain(LEASED))).release, None);
 }
 
@@ -32,17 +32,17 @@ fn rejection_keeps_a_journal_that_has_effects_or_is_revived_and_does_not_start_o
         let next = decided(&resuming(LEASED, journal), &command).next;
         matches!(next, RecordChange::Put(Record::Live(freed)) if freed.keeps_rejection())
     };
-    assert!(is_kept(inferred(), true, false));
-    assert!(!is_kept(inferred(), false, false));
-    assert!(is_kept(revived(inferred()), false, false));
-    assert!(!is_kept(revived(inferred()), false, true));
+    assert!(is_kept(unpinned(), true, false));
+    assert!(!is_kept(unpinned(), false, false));
+    assert!(is_kept(revived(unpinned()), false, false));
+    assert!(!is_kept(revived(unpinned()), false, true));
 }
 
 #[test]
 fn rejection_notes_its_report_only_if_that_has_the_journals_start() {
     let listed = |began| {
         let report = Report { began, ..listing(&[call("charge", "finished")]) };
-        let freed = stored(&resuming(LEASED, inferred()), &rejected(true, false, Some(report)));
+        let freed = stored(&resuming(LEASED, unpinned()), &rejected(true, false, Some(report)));
         freed.journal.unwrap().steps.list().len()
     };
     assert_eq!([Some(SINCE), None].map(listed), [1, 0]);
@@ -50,24 +50,24 @@ fn rejection_notes_its_report_only_if_that_has_the_journals_start() {
 
 #[test]
 fn incomplete_request_is_resumed_at_any_age_and_a_blocked_one_is_not() {
-    let old = Journal { since: Timestamp::ZERO, ..inferred() };
+    let old = Journal { since: Timestamp::ZERO, ..unpinned() };
     let on_charge = Marker::Blocked(Some("charge".to_owned()));
     for (generation, marker, takeover) in [
         (resuming(LEASED, old), Marker::Incomplete, true),
         (deduplicated(LEASED, true), Marker::Incomplete, true),
-        (resuming(LEASED, inferred()), on_charge.clone(), false),
+        (resuming(LEASED, unpinned()), on_charge.clone(), false),
     ] {
         let outcome = decided(&generation, &marked(marker, None)).outcome;
         assert_eq!(outcome, Outcome::Unknown { takeover });
     }
-    let ended = stored(&resuming(LEASED, inferred()), &marked(on_charge, None));
+    let ended = stored(&resuming(LEASED, unpinned()), &marked(on_charge, None));
     assert_eq!(ended.journal.unwrap().blocked_step(), Some("charge"));
 }
 
 #[test]
 fn marker_opens_a_leased_request_and_leaves_a_queued_one_in_the_queue() {
     let command = marked(Marker::Incomplete, None);
-    let state = |before| stored(&resuming(before, inferred()), &command).state;
+    let state = |before| stored(&resuming(before, unpinned()), &command).state;
     assert!(matches!(state(LEASED), State::Over { .. }));
     assert_eq!(state(QUEUED), QUEUED);
 }

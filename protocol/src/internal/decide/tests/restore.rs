@@ -32,7 +32,7 @@ fn import(change: impl FnOnce(&mut Import)) -> Command {
 }
 
 fn after_ended_journal(state: State) -> Generation {
-    resuming(state, inferred()).with_ended_journal()
+    resuming(state, unpinned()).with_ended_journal()
 }
 
 #[test]
@@ -113,9 +113,9 @@ fn only_a_backups_record_that_lapses_in_quarantine_may_have_run_again() {
 fn restored_journal_outlasts_a_forgotten_outcome_but_not_an_expired_one() {
     let is_kept =
         |state, journal| matches!(resuming(state, journal).lapsed(&CONTEXT), Record::Live(_));
-    assert!(is_kept(FORGOTTEN, restored(inferred())));
-    assert!(!is_kept(FORGOTTEN, inferred()));
-    assert!(!is_kept(completed(201), restored(inferred())));
+    assert!(is_kept(FORGOTTEN, restored(unpinned())));
+    assert!(!is_kept(FORGOTTEN, unpinned()));
+    assert!(!is_kept(completed(201), restored(unpinned())));
 }
 
 #[test]

@@ -12,16 +12,16 @@ fn is_resumed(journal: Journal, claim: JournalClaim) -> bool {
 }
 
 fn ended_by(cause: Cause, crashes: u32) -> Generation {
-    resuming(OVER, Journal { crashes, ..inferred() }).caused_by(cause)
+    resuming(OVER, Journal { crashes, ..unpinned() }).caused_by(cause)
 }
 
 #[test]
 fn request_is_resumed_with_a_journal_unless_it_is_stopped_or_paused() {
-    assert!(is_resumed(inferred(), journal_claim()));
-    assert!(!is_resumed(stopped(inferred(), Stop::Unmarked), journal_claim()));
-    assert!(!is_resumed(paused(inferred()), journal_claim()));
+    assert!(is_resumed(unpinned(), journal_claim()));
+    assert!(!is_resumed(stopped(unpinned(), Stop::Unmarked), journal_claim()));
+    assert!(!is_resumed(paused(unpinned()), journal_claim()));
     assert!(!resumes(&CONTEXT, &plain(QUEUED), &retry_with(journal_claim())));
-    assert!(!resumes(&CONTEXT, &resuming(QUEUED, inferred()), &retry()));
+    assert!(!resumes(&CONTEXT, &resuming(QUEUED, unpinned()), &retry()));
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn worker_with_the_right_database_lifts_only_the_stop_for_a_wrong_one() {
 
 #[test]
 fn only_its_clients_retry_starts_a_request_that_has_expired_unused() {
-    let expired = || blocked(inferred(), "pruned");
+    let expired = || blocked(unpinned(), "pruned");
     let claim = || JournalClaim { clock_lag: Some(Millis::ZERO), ..journal_claim() };
     assert!(is_resumed(expired(), claim()));
     assert!(!is_resumed(expired(), journal_claim()));
@@ -48,20 +48,20 @@ fn only_its_clients_retry_starts_a_request_that_has_expired_unused() {
 fn suspended_claim_resumes_only_what_old_code_cannot_repeat() {
     let suspended = || JournalClaim { is_suspended: true, ..journal_claim() };
     assert!(is_resumed(bound(Access::Known), suspended()));
-    assert!(!is_resumed(inferred(), suspended()));
+    assert!(!is_resumed(unpinned(), suspended()));
 }
 
 #[test]
 fn resend_succeeds_only_the_grant_that_it_names() {
     let resending = |fence| JournalClaim { resends: Some(fence), ..journal_claim() };
-    assert!(is_resumed(inferred(), resending(FENCE)));
-    assert!(!is_resumed(inferred(), resending(LATER)));
+    assert!(is_resumed(unpinned(), resending(FENCE)));
+    assert!(!is_resumed(unpinned(), resending(LATER)));
 }
 
 #[test]
 fn background_attempt_needs_a_request_that_is_still_scheduled() {
     let claim = retry_with(JournalClaim { is_background: true, ..journal_claim() });
-    let generation = resuming(QUEUED, inferred());
+    let generation = resuming(QUEUED, unpinned());
     assert!(!resumes(&CONTEXT, &generation, &claim));
     assert!(resumes(&CONTEXT, &scheduled(generation), &claim));
 }
@@ -70,7 +70,7 @@ fn background_attempt_needs_a_request_that_is_still_scheduled() {
 fn backups_request_is_resumed_in_quarantine_only_by_a_journal_that_spans_the_restore() {
     let may_resume = |context: Context, fence, spans_restore| {
         let claim = retry_with(JournalClaim { spans_restore, ..journal_claim() });
-        resumes(&context, &Generation { fence, ..resuming(QUEUED, inferred()) }, &claim)
+        resumes(&context, &Generation { fence, ..resuming(QUEUED, unpinned()) }, &claim)
     };
     assert!(may_resume(QUARANTINED, FENCE, true));
     assert!(!may_resume(QUARANTINED, FENCE, false));
@@ -84,7 +84,7 @@ fn required_journal_refuses_a_sender_that_names_no_database() {
     assert!(generation.refuses_sender(&retry()));
     assert!(generation.refuses_sender(&retry_with(journal_claim())));
     assert!(!generation.refuses_sender(&retry_with(from_gateway(PINNED))));
-    assert!(!resuming(QUEUED, inferred()).refuses_sender(&retry()));
+    assert!(!resuming(QUEUED, unpinned()).refuses_sender(&retry()));
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn request_is_paused_only_right_after_a_crash_and_while_it_can_be_resumed() {
 fn only_the_scheduled_attempt_after_the_named_grant_is_postponed() {
     let retry_at = Some(NOW.plus(MINUTE));
     let postpone = |fence| Command::Postpone { name: name(), fence, obstacle: None, retry_at };
-    let (idle, nothing) = (resuming(OVER, inferred()), Decision::keep(Outcome::Nothing));
+    let (idle, nothing) = (resuming(OVER, unpinned()), Decision::keep(Outcome::Nothing));
     assert_eq!(decided(&idle, &postpone(FENCE)), nothing);
     let idle = scheduled(idle);
     assert_eq!(stored(&idle, &postpone(FENCE)).stored.unwrap().retry_at, retry_at);

@@ -9,7 +9,7 @@ use crate::internal::steps::{DecisionStatus, Obstacle, Steering, StepDecision, S
 
 fn with_steps() -> Journal {
     let steps = [call("reserve", "finished"), call("charge", "open"), transaction("order", "open")];
-    reported(inferred(), listing(&steps))
+    reported(unpinned(), listing(&steps))
 }
 
 fn deciding(step: &str, verdict: StepVerdict) -> Steering {
@@ -52,13 +52,13 @@ fn decision_about_another_start_of_the_step_is_refused() {
 fn only_an_unfinished_request_with_a_journal_can_be_steered() {
     let resume = &Steering::Resume;
     for state in [LEASED, OVER, QUEUED] {
-        assert_eq!(obstacle(state, inferred(), resume), None);
+        assert_eq!(obstacle(state, unpinned(), resume), None);
     }
-    assert_eq!(obstacle(completed(201), inferred(), resume), Some(Obstacle::Ended));
+    assert_eq!(obstacle(completed(201), unpinned(), resume), Some(Obstacle::Ended));
     for generation in [
         plain(QUEUED),
-        resuming(QUEUED, stopped(inferred(), Stop::Unjournaled)),
-        Generation { journal: Some(Box::new(inferred())), ..held() },
+        resuming(QUEUED, stopped(unpinned(), Stop::Unjournaled)),
+        Generation { journal: Some(Box::new(unpinned())), ..held() },
     ] {
         let decision = decided(&generation, &steering(FENCE, Steering::Resume));
         assert_eq!(decision, Decision::keep(Outcome::Conflict));
@@ -165,7 +165,7 @@ fn decision_takes_a_fence_that_no_attempt_holds_and_resuming_takes_none() {
 fn pause_queues_an_idle_request_and_leaves_a_running_attempt_its_lease() {
     let pause = steering(FENCE, Steering::Pause("ann".to_owned()));
     for (before, expected) in [(OVER, State::Indeterminate { since: NOW }), (LEASED, LEASED)] {
-        let after = stored(&resuming(before, inferred()), &pause);
+        let after = stored(&resuming(before, unpinned()), &pause);
         assert!(!after.is_resumable());
         assert_eq!(after.state, expected);
     }
@@ -181,7 +181,7 @@ fn request_begins_again_only_if_its_journal_was_found_missing() {
 #[test]
 fn resuming_allows_a_rejection_only_if_that_has_blocked_the_request() {
     let allows = |journal| steered(journal, Steering::Resume).allows_rejection;
-    assert!(allows(blocked(lost(inferred()), "lost")));
-    assert!(!allows(blocked(lost(inferred()), "behind")));
-    assert!(allows(Journal { allows_rejection: true, ..lost(inferred()) }));
+    assert!(allows(blocked(lost(unpinned()), "lost")));
+    assert!(!allows(blocked(lost(unpinned()), "behind")));
+    assert!(allows(Journal { allows_rejection: true, ..lost(unpinned()) }));
 }

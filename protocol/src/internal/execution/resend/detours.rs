@@ -49,7 +49,7 @@ impl Detours {
                 _ => Some(Detour::Delayed),
             };
         }
-        if matches!(progress, Progress::Missed(Miss::Absent | Miss::NeedsPrefix)) {
+        if *progress == Progress::Missed(Miss::Absent) {
             // The shard has chosen another path for the next attempt, or has stopped the request.
             self.other_paths += 1;
             return (self.other_paths < TRIES_MAX).then_some(Detour::Immediate);

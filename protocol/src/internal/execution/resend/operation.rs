@@ -2,7 +2,7 @@
 
 use crate::cause::Cause;
 use crate::internal::journal::{Marker, Progress};
-use crate::time::{Millis, Timestamp};
+use crate::time::Millis;
 
 /// The budget's capacity, in resends. A new request's first resend does not count.
 const BURST: u64 = 10;
@@ -28,10 +28,6 @@ pub struct OperationState {
     /// Whether the handler keeps a journal; `None` until a response has shown that. The driver
     /// keeps it up to date.
     pub has_journal: Option<bool>,
-    /// When this process last saw a marker, in cluster time. The driver keeps it up to date.
-    pub marked_at: Timestamp,
-    /// How many markers its requests have seen.
-    pub(super) markers: u64,
     /// Whether a request has found no replica with its required journal since the last marker.
     pub(super) lacks_journal: bool,
     /// When the budget is full again.
@@ -103,7 +99,6 @@ impl OperationState {
     pub(super) fn note_response(&mut self, progress: &Progress) {
         if let Some(marker) = progress.marker() {
             self.crashed = Crashed::None;
-            self.markers += 1;
             self.lacks_journal = false;
             self.deposit(if *marker == Marker::Complete { EARNED } else { 0 });
         }

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::internal::decide::{Context, RecordChange};
 use crate::internal::execution::Disposition;
+use crate::internal::journal::fixtures::{PINNED, bound, from_gateway};
 use crate::internal::journal::{Expectation, JournalClaim};
 use crate::internal::record::{OnUnknown, Retention};
 use crate::internal::stored::StoredRequest;
@@ -69,8 +70,8 @@ fn run(has_journal: Option<bool>, clients: &[(u64, u64)], api: impl Fn(u64, u64)
 }
 
 fn response(status: u16, disposition: Disposition, retry_after: u64) -> Input {
-    let expected = Expectation { is_continued: true, ..Expectation::default() };
-    let progress = expected.read(status, (status == 201).then_some("complete"), None);
+    let marker = (status == 201).then(|| format!("complete; database=\"{PINNED}\""));
+    let progress = bound(Access::Always).expectation().read(status, marker.as_deref(), None);
     let response = Upstream::Answered { status, disposition };
     Input::Response { response, progress, retry_after: Millis::from_secs(retry_after) }
 }
@@ -89,8 +90,13 @@ impl World {
         let (seen, holder, token) = self.identity();
         let request =
             self.stores.then(|| StoredRequest { resume_for: minute, ..Default::default() });
-        let journal =
-            JournalClaim { limits_crashes: true, request, ..JournalClaim::new(&name, minute) };
+        let journal = JournalClaim {
+            key: JournalClaim::new(&name, minute).key,
+            limits_crashes: true,
+            request,
+            access: Access::Always,
+            ..from_gateway(PINNED)
+        };
         let (retention, on_unknown) = (Retention::Forever, OnUnknown::FailClosed);
         let mut claim = Claim {
             name,
@@ -239,14 +245,14 @@ impl World {
 
 #[test]
 fn only_a_response_with_a_complete_marker_is_early() {
-    for (marker, answers) in [(Some(Marker::Complete), 1), (None, 0)] {
+    for (shown, answers) in [(Progress::Marked(Marker::Complete), 1), (Progress::Unjournaled, 0)] {
         let mut world = World { responds_early: true, ..World::default() };
         let api = |_, _| Api::SucceedsAfter(100);
         world.request(1, &api);
         world.run_until(50, &api);
         for (_, input) in world.events.values_mut() {
             if let Input::Response { progress, .. } = input {
-                *progress = Progress::of(201, marker.clone(), false);
+                *progress = shown.clone();
             }
         }
         // The completion takes another millisecond.
@@ -312,10 +318,10 @@ fn outage_behind_a_proxy_stops_no_request() {
 }
 
 #[test]
-fn operation_without_a_marker_resends_once_and_only_after_a_crash() {
+fn suspended_operation_resends_nothing() {
     let sends = |has_journal, api| run(has_journal, &[(0, 0)], |_, _| api).sends.len();
     let failures = [Api::Crashes, Api::Fails(502, 0), Api::Freezes, Api::Fails(500, 0)];
-    assert_eq!(failures.map(|api| sends(None, api)), [2, 2, 2, 1]);
+    assert!(failures.iter().all(|api| sends(None, *api) > 1));
     assert_eq!(failures.map(|api| sends(Some(false), api)), [1; 4]);
 
     let restarts = |_, now| match now {
@@ -349,14 +355,9 @@ fn stored_request_leaves_the_gateway_with_its_client() {
 }
 
 #[test]
-fn unmarked_500_is_resent_after_each_marker_until_the_third() {
-    let api = |key, _| if key == 0 { Api::Fails(500, 0) } else { Api::SucceedsAfter(1) };
-    for (markers, sends) in [(0, 1), (1, 2), (9, 3)] {
-        let clients = Vec::from_iter((0..=markers).map(|key| (key, key * 5000)));
-        let world = run(Some(true), &clients, api);
-        assert_eq!(world.sends_of(0).len(), sends);
-        assert!(matches!(world.answers[0], (0, ..3000, ClientResponse::OutcomeUnknown(_))));
-    }
+fn third_unmarked_500_stops_the_request() {
+    let world = run(Some(true), &[(0, 0)], |_, _| Api::Fails(500, 0));
+    assert_eq!((world.sends.len(), world.stopped()), (3, vec![0]));
 }
 
 #[test]

@@ -17,18 +17,18 @@ fn chosen_by_gateway(journal: Journal) -> Access {
 fn only_a_required_journal_that_uses_the_prefix_excludes_old_code() {
     assert!(required(Ordinary).excludes_old_code());
     assert!(!required(Always).excludes_old_code());
-    assert!(!inferred().excludes_old_code());
+    assert!(!unpinned().excludes_old_code());
 }
 
 #[test]
 fn journal_has_begun_after_a_list_of_steps_a_start_time_or_a_revival() {
-    let listed = reported(inferred(), listing(&[]));
+    let listed = reported(unpinned(), listing(&[]));
     assert!(listed.has_begun());
     assert!(changed(listed, Journal::lose_steps).has_begun());
-    assert!(begun(inferred()).has_begun());
-    assert!(revived(inferred()).has_begun());
-    assert!(!inferred().has_begun());
-    assert!(!reported(inferred(), because("busy")).has_begun());
+    assert!(begun(unpinned()).has_begun());
+    assert!(revived(unpinned()).has_begun());
+    assert!(!unpinned().has_begun());
+    assert!(!reported(unpinned(), because("busy")).has_begun());
 }
 
 #[test]
@@ -135,9 +135,9 @@ fn unmarked_rejection_keeps_a_pin_that_names_a_database_unless_it_is_revived() {
 
 #[test]
 fn journal_awaits_a_retry_for_its_retention_and_a_day_at_most() {
-    let (journal, day) = (Journal { awaits_retry: true, ..inferred() }, Millis::from_secs(86_400));
+    let (journal, day) = (Journal { awaits_retry: true, ..unpinned() }, Millis::from_secs(86_400));
     assert_eq!(journal.kept_until(Retention::For(MINUTE)), Some(SINCE.plus(MINUTE)));
     assert_eq!(journal.kept_until(Retention::For(day.times(2))), Some(SINCE.plus(day)));
     assert_eq!(journal.kept_until(Retention::Forever), Some(SINCE.plus(day)));
-    assert_eq!(inferred().kept_until(Retention::Forever), None);
+    assert_eq!(unpinned().kept_until(Retention::Forever), None);
 }

@@ -19,10 +19,10 @@ fn journal_that_has_begun_or_was_restored_or_lost_may_have_had_steps() {
 
 #[test]
 fn inferred_journal_has_never_begun_only_if_its_first_attempt_was_too_old() {
-    assert!(blocked(inferred(), "pruned").has_never_begun());
-    assert!(!blocked(continued(inferred()), "pruned").has_never_begun());
-    assert!(!blocked(inferred(), "behind").has_never_begun());
-    assert!(!inferred().has_never_begun());
+    assert!(blocked(unpinned(), "pruned").has_never_begun());
+    assert!(!blocked(continued(unpinned()), "pruned").has_never_begun());
+    assert!(!blocked(unpinned(), "behind").has_never_begun());
+    assert!(!unpinned().has_never_begun());
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn journal_has_expired_unused_only_if_it_is_blocked_as_pruned_and_never_began() 
 #[test]
 fn expiry_moves_once_over_half_of_the_retention_has_passed() {
     let added = |before: u64, age: u64, lag: Option<u64>| {
-        let mut journal = Journal { added_retention: Millis::new(before), ..inferred() };
+        let mut journal = Journal { added_retention: Millis::new(before), ..unpinned() };
         let claim = JournalClaim { clock_lag: lag.map(Millis::new), ..journal_claim() };
         journal.postpone_expiry(&claim, SINCE.plus(Millis::new(age)));
         journal.added_retention.get()
@@ -50,6 +50,6 @@ fn expiry_moves_once_over_half_of_the_retention_has_passed() {
 
 #[test]
 fn header_states_the_added_retention() {
-    let journal = Journal { added_retention: MINUTE, ..inferred() };
+    let journal = Journal { added_retention: MINUTE, ..unpinned() };
     assert_eq!(journal.stated_retention(), Retention::For(MINUTE.times(2)));
 }

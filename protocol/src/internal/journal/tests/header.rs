@@ -6,7 +6,7 @@ use crate::internal::journal::*;
 #[test]
 fn header_rounds_the_retention_up_and_the_providers_memory_down() {
     let span = Millis::new(1500);
-    let journal = Journal { retention: Retention::For(span), provider: span, ..inferred() };
+    let journal = Journal { retention: Retention::For(span), provider: span, ..unpinned() };
     let (key, digest) = ("01".repeat(16), "00".repeat(32));
     assert_eq!(
         journal.to_string(),
@@ -19,9 +19,9 @@ fn header_of_a_revived_journal_has_both_flags() {
     let flags = |journal: Journal| {
         ["restored", "released"].map(|flag| has_flag(&journal.to_string(), flag))
     };
-    assert_eq!(flags(inferred()), [false, false]);
-    assert_eq!(flags(restored(inferred())), [true, false]);
-    assert_eq!(flags(revived(inferred())), [true, true]);
+    assert_eq!(flags(unpinned()), [false, false]);
+    assert_eq!(flags(restored(unpinned())), [true, false]);
+    assert_eq!(flags(revived(unpinned())), [true, true]);
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn requests_own_header_is_no_marker() {
     for value in ["complete", "not-begun", "wrong-database; database=\"b\"", "refused", "missing"] {
         assert!(is_marker(value), "{value}");
     }
-    assert!(!is_marker(&inferred().to_string()));
+    assert!(!is_marker(&unpinned().to_string()));
     assert!(!is_marker(""));
 }
 

@@ -31,7 +31,7 @@ fn request_has_run_nothing_only_if_its_pin_is_unused() {
     assert!(!required(Ordinary).has_run_nothing(), "the current attempt may run steps");
     assert!(!bound(Known).has_run_nothing());
     assert!(!changed(bound(Known), Journal::note_unused).has_run_nothing());
-    assert!(!inferred().has_run_nothing());
+    assert!(!unpinned().has_run_nothing());
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn unused_pin_proves_nothing_after_a_restore_or_a_revival() {
 #[test]
 fn only_a_required_journal_that_is_neither_bound_nor_restored_is_movable() {
     assert!(required(Ordinary).is_movable());
-    assert!(!inferred().is_movable());
+    assert!(!unpinned().is_movable());
     assert!(!bound(Known).is_movable());
     assert!(!restored(required(Ordinary)).is_movable());
 }
@@ -72,7 +72,7 @@ fn bound_request_runs_only_in_its_own_database() {
     assert!(bound(Known).may_move_to(&database(PINNED)));
     assert!(!bound(Known).may_move_to(&database("b")));
     assert!(required(Ordinary).may_move_to(&database("b")));
-    assert!(!inferred().may_move_to(&database("b")));
+    assert!(!unpinned().may_move_to(&database("b")));
 }
 
 #[test]

@@ -29,9 +29,9 @@ fn required_journal_may_have_begun_if_its_pin_was_used_or_a_restore_is_unchecked
 #[test]
 fn reported_reason_counts_only_while_the_request_is_blocked() {
     let reasons = |journal: Journal| (journal.is_behind(), journal.has_lost_rejection());
-    assert_eq!(reasons(blocked(inferred(), "behind")), (true, false));
-    assert_eq!(reasons(blocked(inferred(), "lost")), (false, true));
-    assert_eq!(reasons(reported(inferred(), because("behind"))), (false, false));
+    assert_eq!(reasons(blocked(unpinned(), "behind")), (true, false));
+    assert_eq!(reasons(blocked(unpinned(), "lost")), (false, true));
+    assert_eq!(reasons(reported(unpinned(), because("behind"))), (false, false));
 }
 
 #[test]
@@ -43,10 +43,10 @@ fn required_journal_needs_complete_once_it_may_have_begun_or_is_revived() {
 
 #[test]
 fn rejection_is_doubted_after_a_loss_until_an_operator_allows_it() {
-    assert!(lost(inferred()).expectation().doubts_rejection);
-    assert!(!inferred().expectation().doubts_rejection);
-    assert!(!Journal { allows_rejection: true, ..lost(inferred()) }.expectation().doubts_rejection);
-    assert_eq!(inferred().expectation().read(409, Some("complete"), None), COMPLETE);
+    assert!(lost(unpinned()).expectation().doubts_rejection);
+    assert!(!unpinned().expectation().doubts_rejection);
+    assert!(!Journal { allows_rejection: true, ..lost(unpinned()) }.expectation().doubts_rejection);
+    assert_eq!(unpinned().expectation().read(409, Some("complete"), None), COMPLETE);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn lost_calls_are_the_started_steps_outside_the_database() {
         call("mail", "pending"),
         transaction("order", "finished"),
     ];
-    let journal = changed(reported(inferred(), listing(&steps)), Journal::lose_steps);
+    let journal = changed(reported(unpinned(), listing(&steps)), Journal::lose_steps);
     assert_eq!(journal.expectation().lost_calls, ["reserve", "charge"]);
 }
 
@@ -65,7 +65,7 @@ fn lost_calls_are_the_started_steps_outside_the_database() {
 fn lost_journal_without_a_report_may_succeed_but_not_reject_or_start_over() {
     assert!(!is_doubted(&[], false, 201, None));
     assert!(is_doubted(&[], false, 409, None));
-    let expected = lost(inferred()).expectation();
+    let expected = lost(unpinned()).expectation();
     let starts_over = expected.read(201, Some("complete; start-over"), None);
     assert_eq!(starts_over, Missed(Miss::LostRejection(201)));
 }
@@ -116,7 +116,7 @@ fn only_a_complete_journal_starts_over() {
 
 #[test]
 fn temporary_error_of_a_complete_journal_is_sent_again() {
-    let of = |status| Progress::of(status, Some(Marker::Complete), false);
+    let of = |status| Progress::marked(status, Marker::Complete);
     for status in [408, 425, 429, 500] {
         assert_eq!(of(status), Marked(Marker::Incomplete), "{status}");
     }
@@ -124,21 +124,21 @@ fn temporary_error_of_a_complete_journal_is_sent_again() {
 }
 
 #[test]
-fn unmarked_conflict_rejects_a_first_attempt_and_fails_a_later_one() {
-    for status in [409, 425, 429] {
-        assert_eq!(Progress::of(status, None, false), Rejected, "{status}");
-        assert_eq!(Progress::of(status, None, true), Failed, "{status}");
+fn attempt_without_a_pin_has_an_outcome_only_with_its_marker() {
+    let read = |status, marker| unpinned().expectation().read(status, marker, None);
+    assert_eq!(read(201, Some("complete")), COMPLETE);
+    for status in [201, 403, 500] {
+        assert_eq!(read(status, None), Failed, "{status}");
     }
-    assert_eq!(Progress::of(408, None, false), Failed);
 }
 
 #[test]
 fn response_is_an_outcome_if_its_journal_is_complete_or_was_never_needed() {
-    for progress in [COMPLETE, RejectedAfterEffects, StartsOver, Unjournaled, Rejected] {
+    for progress in [COMPLETE, RejectedAfterEffects, StartsOver, Unjournaled] {
         assert!(progress.is_outcome(), "{progress:?}");
     }
     assert!(Missed(Miss::Answered).is_outcome() && Missed(Miss::Denied).is_outcome());
-    for progress in [Marked(Marker::Incomplete), Inconclusive, Failed, Missed(Miss::Refused)] {
+    for progress in [Marked(Marker::Incomplete), Failed, Missed(Miss::Refused)] {
         assert!(!progress.is_outcome(), "{progress:?}");
     }
 }
@@ -161,17 +161,5 @@ fn only_a_temporary_failure_or_a_correction_invites_a_resend() {
         assert!(!Missed(miss.clone()).invites_resend(), "{miss:?}");
     }
     assert!(Failed.invites_resend() && Marked(Marker::Incomplete).invites_resend());
-    assert!(!Inconclusive.invites_resend() && !COMPLETE.invites_resend());
-}
-
-#[test]
-fn older_shards_get_the_nearest_miss_that_they_can_read() {
-    let wrong = |has_journal| Miss::WrongDatabase {
-        database: Database { has_journal, ..database("b") },
-        is_conclusive: true,
-    };
-    assert_eq!(wrong(true).for_release_0_6(), Some(wrong(false)));
-    assert_eq!(Miss::Absent.for_release_0_6(), Some(Miss::Refused));
-    assert_eq!(Miss::EarlyError.for_release_0_6(), Some(Miss::UnmarkedError(500)));
-    assert_eq!(Miss::Denied.for_release_0_6(), None);
+    assert!(!COMPLETE.invites_resend());
 }

@@ -63,11 +63,8 @@ fn incomplete_without_the_pin_ran_nothing_only_if_it_says_so() {
 }
 
 #[test]
-fn library_can_ask_for_the_prefix_only_after_an_ordinary_attempt() {
-    let asks = "refused; reason=\"prefix\"";
-    assert_eq!(first(Ordinary, 503, asks), Missed(Miss::NeedsPrefix));
-    assert_eq!(first(Always, 503, asks), Missed(Miss::Refused));
-    assert_eq!(first(Ordinary, 503, "refused; reason=\"other\""), Missed(Miss::Refused));
+fn library_that_asks_for_the_prefix_has_refused_the_attempt() {
+    assert_eq!(first(Ordinary, 503, "refused; reason=\"prefix\""), Missed(Miss::Refused));
 }
 
 #[test]

@@ -25,8 +25,10 @@ pub(super) enum Setting {
     Resume,
     Suspended,
     ResumeFor,
-    /// `resume_for` with a required journal.
+    /// `resume_for` with `journal = "required"` in place of `"always"`.
     Required,
+    /// `resume_for`, in a request that began without `journal`.
+    Unpinned,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +62,7 @@ pub(super) struct Shard {
 }
 
 impl Setting {
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::FailClosed,
         Self::Expire,
         Self::Takeover,
@@ -68,6 +70,7 @@ impl Setting {
         Self::Suspended,
         Self::ResumeFor,
         Self::Required,
+        Self::Unpinned,
     ];
 }
 
@@ -128,7 +131,10 @@ impl Shard {
         Operation {
             resumes: !matches!(setting, Setting::FailClosed | Setting::Expire | Setting::Takeover),
             has_journal: Some(setting != Setting::Suspended),
-            stores_requests: matches!(setting, Setting::ResumeFor | Setting::Required),
+            stores_requests: matches!(
+                setting,
+                Setting::ResumeFor | Setting::Required | Setting::Unpinned
+            ),
             lease: Millis::from_secs(10),
             epoch: self.epoch,
             quarantine: (self.epoch > 0).then_some(hold),
@@ -242,12 +248,14 @@ impl Shard {
     fn claim(&self, operation: &Operation) -> Claim {
         let hour = Millis::from_secs(3600);
         let request = StoredRequest { resume_for: hour, ..StoredRequest::default() };
+        let has_pin = self.setting != Setting::Unpinned || self.record.is_some();
         let journal = JournalClaim {
             is_suspended: operation.has_journal == Some(false),
             spans_restore: operation.spans_restore,
             limits_crashes: true,
-            is_required: self.setting == Setting::Required,
-            access: Access::Unused,
+            is_required: has_pin,
+            needs_pin: has_pin,
+            access: if self.setting == Setting::Required { Access::Unused } else { Access::Always },
             sender: Some(Sender::Gateway(database("primary"))),
             request: operation.stores_requests.then_some(request),
             ..JournalClaim::new(&name(), hour)

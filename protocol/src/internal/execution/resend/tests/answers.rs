@@ -3,7 +3,7 @@
 use super::script::Script;
 use super::*;
 use crate::internal::journal::Stop;
-use crate::internal::journal::fixtures::{continued, inferred, required, restored, stopped};
+use crate::internal::journal::fixtures::{always, continued, required, restored, stopped};
 
 const AMBIGUOUS: ClientResponse = ClientResponse::OutcomeUnknown(UnknownCause::Ambiguous);
 
@@ -16,7 +16,7 @@ fn answers_after(journal: Journal, progress: Progress, takeover: bool) -> Vec<Cl
 
 #[test]
 fn response_is_early_only_if_the_schedule_says_so() {
-    for journal in [None, Some(inferred())] {
+    for journal in [None, Some(always())] {
         for responds_early in [false, true] {
             let mut script = Script::begin(responds_early, |claim| {
                 claim.journal.take_if(|_| journal.is_none());
@@ -31,15 +31,15 @@ fn response_is_early_only_if_the_schedule_says_so() {
 
 #[test]
 fn client_waits_only_after_a_response_that_invites_a_resend() {
-    assert_eq!(answers_after(inferred(), Progress::Failed, true), []);
-    assert_eq!(answers_after(inferred(), Progress::Inconclusive, true), [AMBIGUOUS]);
+    assert_eq!(answers_after(always(), Progress::Failed, true), []);
+    assert_eq!(answers_after(always(), Progress::Missed(Miss::NotBegun(403)), true), [AMBIGUOUS]);
     assert_eq!(answers_after(required(Access::Known), Progress::Missed(Miss::Refused), true), []);
 }
 
 #[test]
 fn client_is_told_at_once_that_its_request_waits_for_an_operator() {
     let blocked = Progress::Marked(Marker::Blocked(None));
-    assert_eq!(answers_after(inferred(), blocked, false), [ClientResponse::Indeterminate]);
+    assert_eq!(answers_after(always(), blocked, false), [ClientResponse::Indeterminate]);
     let missed = |takeover| {
         answers_after(required(Access::Known), Progress::Missed(Miss::Unstarted), takeover)
     };
@@ -49,15 +49,15 @@ fn client_is_told_at_once_that_its_request_waits_for_an_operator() {
 
 #[test]
 fn stop_is_blamed_on_the_attempt_only_after_a_miss_under_an_unstopped_grant() {
-    assert_eq!(answers_after(inferred(), Progress::Failed, false), []);
-    let (last, miss) = (stopped(inferred(), Stop::Unjournaled), Miss::UnmarkedError(500));
+    assert_eq!(answers_after(always(), Progress::Failed, false), []);
+    let (last, miss) = (stopped(always(), Stop::Unjournaled), Miss::UnmarkedError(500));
     assert_eq!(answers_after(last, Progress::Missed(miss), false), [AMBIGUOUS]);
 }
 
 #[test]
-fn without_a_known_journal_only_a_crash_makes_the_client_wait_for_a_marker() {
+fn under_a_false_declaration_only_a_crash_makes_the_client_wait_for_a_marker() {
     let unjournaled = || {
-        let mut script = Script::sent(inferred());
+        let mut script = Script::sent(always());
         script.operation.has_journal = Some(false);
         script
     };
@@ -81,9 +81,9 @@ fn unreachable_api_is_tried_again_only_if_an_earlier_attempt_may_have_run() {
         (script.answers, script.resender.attempt.withheld)
     };
     let unreachable = |earlier_may_have_run| ClientResponse::Unreachable { earlier_may_have_run };
-    assert_eq!(after(inferred()), (vec![unreachable(false)], None));
-    assert_eq!(after(continued(inferred())), (vec![], Some(unreachable(true))));
-    assert_eq!(after(restored(inferred())), (vec![], Some(unreachable(true))));
+    assert_eq!(after(always()), (vec![unreachable(false)], None));
+    assert_eq!(after(continued(always())), (vec![], Some(unreachable(true))));
+    assert_eq!(after(restored(always())), (vec![], Some(unreachable(true))));
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn rejection_of_a_resend_is_reported_as_a_lost_grant() {
 
 #[test]
 fn process_that_must_not_claim_gives_the_client_the_withheld_result() {
-    let mut script = Script::sent(inferred());
+    let mut script = Script::sent(always());
     script.fail(Progress::Failed);
     script.sleep();
     script.handle(Input::Prepared(None));

@@ -30,9 +30,7 @@ fn search_for_a_database_slows_down_and_is_conclusive_only_at_its_end() {
 
 #[test]
 fn path_is_corrected_a_bounded_number_of_times() {
-    for miss in [Miss::Absent, Miss::NeedsPrefix] {
-        assert_eq!(attempts(miss, &mut OperationState::default()), Some(8));
-    }
+    assert_eq!(attempts(Miss::Absent, &mut OperationState::default()), Some(8));
     assert_eq!(attempts(Miss::Unstarted, &mut OperationState::default()), Some(1));
 }
 

@@ -3,7 +3,7 @@
 use super::script::Script;
 use super::*;
 use crate::internal::journal::Stop;
-use crate::internal::journal::fixtures::{bound, continued, inferred, required, stopped};
+use crate::internal::journal::fixtures::{always, bound, continued, required, stopped};
 
 fn may_resend(journal: Option<Journal>, progress: Progress, has_journal: bool) -> bool {
     let mut script = Script::claiming(|_| {});
@@ -19,7 +19,7 @@ fn crashed(crashes: u32, is_alone: bool, limits_crashes: bool) -> Resender {
     if !is_alone {
         script.operation.note_crash([9; 16]);
     }
-    script.send(Some(Journal { crashes, ..inferred() }));
+    script.send(Some(Journal { crashes, ..always() }));
     script.crash();
     script.resender
 }
@@ -32,10 +32,10 @@ fn claim_without_a_grant_is_repeated_unless_the_operation_has_no_journal() {
 
 #[test]
 fn attempt_that_was_granted_as_the_last_is_resent_only_after_a_marker() {
-    let last = || Some(stopped(inferred(), Stop::Unjournaled));
+    let last = || Some(stopped(always(), Stop::Unjournaled));
     assert!(may_resend(last(), Progress::Marked(Marker::Incomplete), true));
     assert!(!may_resend(last(), Progress::Failed, true));
-    assert!(may_resend(Some(inferred()), Progress::Failed, true));
+    assert!(may_resend(Some(always()), Progress::Failed, true));
 }
 
 #[test]
@@ -44,7 +44,6 @@ fn false_declaration_allows_a_resend_only_if_nothing_has_run() {
     assert!(after(required(Access::Always), Miss::Refused));
     assert!(!after(required(Access::Always), Miss::UnmarkedError(500)));
     assert!(!after(bound(Access::Always), Miss::Refused));
-    assert!(!after(inferred(), Miss::Refused));
 }
 
 #[test]
@@ -65,9 +64,9 @@ fn resend_names_its_grant_and_is_suspended_only_under_a_false_declaration() {
 
 #[test]
 fn second_reply_with_the_same_grant_does_not_replace_its_journal() {
-    let mut script = Script::sent(inferred());
-    script.grant(Some(continued(inferred())));
-    assert_eq!(script.resender.journal(), Some(&inferred()));
+    let mut script = Script::sent(always());
+    script.grant(Some(continued(always())));
+    assert_eq!(script.resender.journal(), Some(&always()));
 }
 
 #[test]
@@ -75,37 +74,12 @@ fn frozen_replica_is_left_only_while_it_runs_an_attempt_that_would_be_resent() {
     let leaves = |mut script: Script| {
         script.handle(Input::Frozen).contains(&Output::Attempt(Action::CloseUpstream))
     };
-    assert!(leaves(Script::sent(inferred())));
-    assert!(!leaves(Script::sent(stopped(inferred(), Stop::Unjournaled))));
-    assert!(!leaves(Script::sent(Journal { unmarked_errors: 3, ..inferred() })));
+    assert!(leaves(Script::sent(always())));
+    assert!(!leaves(Script::sent(stopped(always(), Stop::Unjournaled))));
+    assert!(!leaves(Script::sent(Journal { unmarked_errors: 3, ..always() })));
     let mut connecting = Script::claiming(|_| {});
-    connecting.grant(Some(inferred()));
+    connecting.grant(Some(always()));
     assert!(!leaves(connecting));
-}
-
-#[test]
-fn unmarked_error_waits_for_a_marker_unless_the_journal_is_required() {
-    let after = |journal, miss| {
-        let mut script = Script::sent(journal);
-        script.fail(Progress::Missed(miss));
-        (script.resender.awaits_marker(), script.resender.journal().unwrap().unmarked_errors)
-    };
-    assert_eq!(after(inferred(), Miss::UnmarkedError(500)), (true, 1));
-    assert_eq!(after(inferred(), Miss::EarlyError), (true, 0));
-    assert_eq!(after(required(Access::Known), Miss::UnmarkedError(500)), (false, 1));
-}
-
-#[test]
-fn client_waits_for_a_marker_only_briefly_and_the_request_for_longer() {
-    let is_answered_at = |now| {
-        let mut script = Script::sent(inferred());
-        script.fail(Progress::Missed(Miss::UnmarkedError(500)));
-        script.wake_at(now);
-        assert!(script.is_paused());
-        !script.answers.is_empty()
-    };
-    assert!(!is_answered_at(MARKER_WAIT.minus(Millis::new(1))));
-    assert!(is_answered_at(MARKER_WAIT));
 }
 
 #[test]
@@ -117,8 +91,8 @@ fn empty_budget_delays_every_resend_but_a_requests_first_and_a_detour() {
         script.sleep();
         script.is_paused()
     };
-    assert!(is_delayed(continued(inferred()), Progress::Failed));
-    assert!(!is_delayed(inferred(), Progress::Failed));
+    assert!(is_delayed(continued(always()), Progress::Failed));
+    assert!(!is_delayed(always(), Progress::Failed));
     assert!(!is_delayed(continued(bound(Access::Known)), Progress::Missed(Miss::Refused)));
 }
 
@@ -174,7 +148,7 @@ fn late_response_is_awaited_only_if_no_resend_follows() {
         let second = Millis::from_secs(1);
         let mut script = Script::begin(false, |claim| claim.terms.max_execution = second);
         script.operation.has_journal = Some(has_journal);
-        script.send(Some(inferred()));
+        script.send(Some(always()));
         script.wake_at(second);
         script.reply(Outcome::Unknown { takeover: true });
         script
