@@ -91,6 +91,7 @@ macro_rules! invariants_hold {
 
 invariants_hold! {
     payment: PAYMENT,
+    hook: HOOK,
     three_attempts: THREE_ATTEMPTS,
     deploy: DEPLOY,
     expiry: EXPIRY,
@@ -155,6 +156,7 @@ violation_is_found! {
     keyless_calls_stop: KeylessStops, PAYMENT, AT_MOST_ONCE;
     old_calls_stop: OldCallStops, EXPIRY, AT_MOST_ONCE;
     one_transaction: OneTransaction, PAYMENT, AT_MOST_ONCE;
+    result_after_hook: ResultAfterHook, HOOK, SUCCESS;
     same_steps_before_start: SameStepsToStart, DEPLOY, AT_MOST_ONCE;
     same_steps_before_finish: SameStepsToFinish, PAYMENT, REJECTION;
     error_is_no_result: ErrorIsNoResult, PAYMENT, REJECTION;

@@ -13,7 +13,7 @@ use protocol::internal::background::{Candidate, Conclusion, Scheduler};
 use protocol::internal::execution::resend::OperationState;
 use protocol::internal::next::{Actor, Next, Operation, Reason, next};
 use protocol::internal::stored::{Obstacle, StoredRequest};
-use protocol::{Fence, Millis, Timestamp};
+use protocol::{Fence, Millis};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

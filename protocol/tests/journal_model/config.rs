@@ -41,6 +41,8 @@
 //!   executes it twice.
 //! - A transaction step commits its effects and its row together. *Prevents:* a crash between the
 //!   two repeats the effects.
+//! - If a hook follows its commit, the step gets its result only after that hook, and is not
+//!   repeated. *Prevents:* a success that lacks the hook's effect.
 //! - While a recorded step is unvisited, no step starts and the journal does not finish.
 //!   *Prevents:* a deploy renames a step, which runs again.
 //! - An attempt cannot finish while a step runs, or after an error that is not final. The rollback
@@ -78,6 +80,7 @@ pub(crate) enum Rule {
     KeylessStops,
     OldCallStops,
     OneTransaction,
+    ResultAfterHook,
     SameStepsToStart,
     SameStepsToFinish,
     ErrorIsNoResult,
@@ -111,6 +114,10 @@ pub(crate) enum Kind {
     Call,
     CallOnce,
     Transaction,
+    /// A transaction whose commit is followed by the `Hook` in the next position.
+    WithHook,
+    /// An effect that has no row of its own.
+    Hook,
 }
 
 /// Something that happens at most once in a run, at any point.
@@ -193,6 +200,7 @@ const fn run(steps: &'static [Kind], events: &'static [Event]) -> Config {
 }
 
 pub(crate) const PAYMENT: Config = run(&[Call, CallOnce, Transaction], &[]);
+pub(crate) const HOOK: Config = run(&[WithHook, Hook], &[]);
 pub(crate) const THREE_ATTEMPTS: Config = Config { attempts: 3, ..run(&[Call], &[]) };
 pub(crate) const DEPLOY: Config = run(&[Call, Transaction], &[Deploy]);
 pub(crate) const EXPIRY: Config = run(&[Call], &[Age, Prune]);

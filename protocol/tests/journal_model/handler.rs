@@ -247,7 +247,7 @@ impl Handler {
     fn step(&mut self, env: &mut Environment<'_>, at: usize) -> Phase {
         let (config, now, name) = (env.config, env.now, self.name(at));
         let loaded = self.unvisited.remove(&name);
-        if loaded == Some(Entry::Done) {
+        if loaded == Some(Entry::Done) || kind(config, at) == Kind::Hook {
             return Phase::Before(at + 1);
         }
         if loaded == Some(Entry::Failed) && !self.is_old_client {
@@ -264,7 +264,7 @@ impl Handler {
                 }
             }
             (Some(Entry::Failed), _) => self.catch(at),
-            (Some(_), Kind::CallOnce) if config.has(Rule::KeylessStops) => BLOCKED,
+            (Some(_), Kind::CallOnce | Kind::WithHook) if config.has(Rule::KeylessStops) => BLOCKED,
             (Some(Entry::Started(since, _)), _)
                 if now.since(since) >= RETENTION && config.has(Rule::OldCallStops) =>
             {
@@ -280,6 +280,13 @@ impl Handler {
                 self.call(env, at, self.key);
                 self.record(env, at)
             }
+            (None, Kind::WithHook) => {
+                let waits = config.has(Rule::ResultAfterHook);
+                row.steps
+                    .insert(name, if waits { Entry::Started(now, self.key) } else { Entry::Done });
+                env.effects[at] += 1;
+                Phase::Calling(at, self.key)
+            }
             (None, Kind::Call | Kind::CallOnce) if config.has(Rule::IntentFirst) => {
                 row.steps.insert(name, Entry::Started(now, self.key));
                 Phase::Calling(at, self.key)
@@ -291,7 +298,8 @@ impl Handler {
     fn call(&self, env: &mut Environment<'_>, at: usize, key: Key) -> Phase {
         let key = (self.header.key, self.began, self.name(at), key);
         if kind(env.config, at) != Kind::Call || env.application.provider.insert(key) {
-            env.effects[at] += 1;
+            let is_hook = kind(env.config, at) == Kind::WithHook;
+            env.effects[at + usize::from(is_hook)] += 1;
         }
         Phase::Recording(at)
     }

@@ -252,7 +252,7 @@ fn violation_is_found_without_each_rule() {
         (Rule::ReportsCoverAttempts, FAILOVER, AT_MOST_ONCE),
         (Rule::Prefix, FLEET, AT_MOST_ONCE),
         (Rule::Declaration, WORKERS, AT_MOST_ONCE),
-        (Rule::LibraryChecksPin, FLEET, AT_MOST_ONCE),
+        (Rule::LibraryChecksPin, ALWAYS, AT_MOST_ONCE),
         (Rule::PinStays, FLEET, AT_MOST_ONCE),
         (Rule::UnmarkedMayHaveRun, DROPPED, AT_MOST_ONCE),
         (Rule::UnmarkedIsNotStored, FLEET, REJECTION),

@@ -350,10 +350,6 @@ pub(super) fn warning(code: &str) -> &'static str {
             "A call returns a provider's temporary failure as its result, which every attempt \
              then replays. Raise an error instead."
         }
-        "unfaithful-error" => {
-            "A final error cannot be recorded as it is, so the handler may not recognize its \
-             copy. Raise a FinalError with the data that you need."
-        }
         _ => {
             "The journal's library has found code that may behave differently after a crash. The \
              API's log has the step and the remedy."

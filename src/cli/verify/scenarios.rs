@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::counts::{self, Amount, WATCH};
 use super::report::{Line, Report, Verdict};
 use super::rig::Rig;
-use super::trace::{Attempt, Declaration, Point, Scenario, Trace};
+use super::trace::{Attempt, Declaration, Scenario, Trace};
 use super::verdict::Baseline;
 use super::{advice, clean, fit, gaps};
 use crate::cli::CliError;
@@ -122,11 +122,8 @@ impl Session<'_> {
         }
         self.measure(&mut run.trace).await?;
 
-        // The library's own injected error is no concern of the handler.
-        let has_injected_error = matches!(scenario, Scenario::Interrupt(Point::Error, _));
         let codes = run.trace.attempts.iter().flat_map(|attempt| attempt.report.warnings.clone());
-        self.warnings
-            .extend(codes.filter(|code| !has_injected_error || code != "unfaithful-error"));
+        self.warnings.extend(codes);
 
         let line = self.clean.compare(scenario, &run.trace);
         Ok((self.confirm(line).await?, run.trace))

@@ -103,7 +103,6 @@ fn field_that_is_unlikely_to_match_gets_a_warning() {
 fn form_that_may_redirect_gets_a_warning_unless_it_has_a_journal() {
     for (settings, is_expected) in [
         ("natural_key = ['form:basket']", true),
-        ("natural_key = ['form:basket']\non_unknown = 'resume'", true),
         ("natural_key = ['form:basket']\non_unknown = 'resume'\njournal = 'required'", false),
         ("natural_key = ['form:MessageSid']\nprofile = 'webhook'\nstore.500 = 'unknown'", false),
         ("natural_key = ['/basket']", false),

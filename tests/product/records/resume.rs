@@ -36,7 +36,8 @@ const BLOCKED: &str = "blocked; step=\"receipt\"";
 /// `"always"`, unless they say otherwise.
 fn rules(settings: &str) -> String {
     let orders = "[[operation]]\nname = 'orders'\nmatch = 'POST /orders'\non_unknown = 'resume'\n";
-    let journal = if settings.contains("journal = ") { "" } else { required::ALWAYS };
+    let own = settings.split("[[").next().unwrap();
+    let journal = if own.contains("journal = ") { "" } else { required::ALWAYS };
     policy(&["a"], &[&admin("ops", "operator"), orders, journal, settings].concat())
 }
 
@@ -68,16 +69,22 @@ async fn show_marker(cluster: &Cluster, upstream: &Upstream) {
     assert_eq!(Order::new("marked").post(cluster.gateway(0)).await.status, 201);
 }
 
-/// A request header without the flags that do not identify its journal.
+/// A request header without the parameters that do not identify its journal.
 pub(crate) fn identity(header: &str) -> String {
-    let identifies = |part: &&str| !["report", "stores", "movable"].contains(part);
+    let conditions = ["report", "stores", "movable", "required", "database=", "entry="];
+    let identifies = |part: &&str| !conditions.iter().any(|name| part.starts_with(name));
     Vec::from_iter(header.split("; ").filter(identifies)).join("; ")
+}
+
+/// The request header of each attempt with this key.
+fn headers(upstream: &Upstream, key: &str) -> Vec<String> {
+    let attempts = upstream.ledger().into_iter().filter(|it| it.key == key);
+    attempts.map(|attempt| attempt.headers[JOURNAL].to_str().unwrap().to_owned()).collect()
 }
 
 /// The [`identity`] of each attempt with this key.
 fn journals(upstream: &Upstream, key: &str) -> Vec<String> {
-    let attempts = upstream.ledger().into_iter().filter(|it| it.key == key);
-    attempts.map(|attempt| identity(attempt.headers[JOURNAL].to_str().unwrap())).collect()
+    headers(upstream, key).iter().map(|header| identity(header)).collect()
 }
 
 /// The whole request header of the latest attempt.

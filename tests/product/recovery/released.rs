@@ -16,7 +16,6 @@ use crate::recovery::backups::continuous::backed_up;
 use crate::recovery::backups::recreate;
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::console::Admin;
-use crate::support::console::Admin;
 use crate::support::http::{self, Order};
 use crate::support::policy::{api_key, digest};
 use crate::support::upstream::Upstream;
@@ -69,6 +68,11 @@ pub(crate) fn unpack(release: &str, upstream: &Upstream) -> Cluster {
 
 fn read(cluster: &Cluster, file: &str) -> String {
     fs::read_to_string(cluster.folder.path().join(file)).unwrap()
+}
+
+/// A fixture's policy after its upgrade step, without which it accepts no edit.
+fn with_journal(policy: &str) -> String {
+    policy.replace("on_unknown = \"resume\"\n", "on_unknown = \"resume\"\njournal = \"always\"\n")
 }
 
 /// Sends the selected retries and compares the responses. Returns how many were sent.
@@ -249,10 +253,7 @@ fn request_that_began_without_the_setting_journal_is_not_resumed_once_it_is_set(
         cluster.start(0, &[]);
         cluster.ready().await;
         Admin("ops", cluster.api(0)).features_active().await;
-        let resume = "on_unknown = \"resume\"\n";
-        let declared = format!("{resume}journal = \"always\"\n");
-        let next = read(&cluster, "policy.toml").replace(resume, &declared);
-        crate::configuration::namings::apply(&cluster, &next).await;
+        apply(&cluster, &with_journal(&read(&cluster, "policy.toml"))).await;
         check_journals(&cluster, "2e1d927f", |_| true).await;
     });
 }
@@ -488,7 +489,7 @@ fn records_of_0_9_0_follow_a_rotated_api_key_and_a_declared_rename() {
 
         // All API keys for the gateway must share the keys of rotating passthrough.
         let key_of_b = format!("{}\", use = [", digest(&api_key("b")));
-        let shared = read(&cluster, "policy.toml")
+        let shared = with_journal(&read(&cluster, "policy.toml"))
             .replace(&format!("{key_of_b}\"gateway\", "), &key_of_b)
             .replace("isolate = \"credential\"\n", "")
             .replace("tenant = \"users\"", "tenant = \"a\"")

@@ -14,6 +14,7 @@ use crate::config::{Mode, Policy};
 use crate::problem::Problem;
 use crate::service::claim::ClaimBuilder;
 use crate::service::claim_input::ClaimContent;
+use crate::service::journal::Proof;
 use crate::service::naming::{Call, Caller, Located, Search, Subject};
 
 const FILE: &str = "policy.toml";
@@ -82,7 +83,8 @@ impl Worker {
         let Located { record, store, subject, .. } = located;
         let route = subject.settings(&self.policy)?;
         let builder = ClaimBuilder::new(&self.policy, &route, &record);
-        let claim = builder.build(&store, subject.into_content())?.claim;
+        let claim =
+            builder.proof(Proof::Declaration("a")).build(&store, subject.into_content())?.claim;
         Ok(store.submit(Command::Claim(claim), soon()).await?.outcome)
     }
 }

@@ -59,6 +59,7 @@ fn data_directory_of_0_4_0_serves_every_spelling() {
         assert_eq!(retry["response"]["status"], 409, "{retry}");
         // A later naming gives this record the same name, but another fingerprint.
         let policy = fs::read_to_string(cluster.folder.path().join("policy.toml")).unwrap();
+        let policy = policy.replace("\"resume\"", "\"resume\", journal = \"always\"");
         apply(&cluster, &policy.replace("/payments/{id}\"", "/payments/{id}\", name = 'p'")).await;
         assert_found(&cluster, "/payments/a%40b", "/payments/a@b/").await;
         assert_eq!(upstream.ledger().len(), 0);
@@ -75,9 +76,8 @@ fn backup_of_0_4_0_serves_every_spelling() {
         cluster.ready().await;
         cluster.cli("cluster restore backup --config 1.toml").await.unwrap();
         check_replays(&cluster).await;
-        // The lost cluster would have sent only the first of these with a journal.
-        assert_eq!(claim(&cluster, "lost-1", "", "/checkouts/7").await["state"], "claimed");
-        assert_eq!(claim(&cluster, "lost-2", "", "/checkouts/7/").await["response"]["status"], 409);
+        // Its policy has no `journal`, so nothing can decide a key that the backup lacks.
+        assert_eq!(claim(&cluster, "lost", "", "/checkouts/7").await["response"]["status"], 409);
         assert_eq!(upstream.ledger().len(), 0);
     });
 }

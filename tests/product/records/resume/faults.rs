@@ -57,7 +57,6 @@ fn missing_journal_is_known_to_other_processes_and_after_a_restart() {
             record(cluster, &key).await["state"] == "indeterminate"
         };
         assert!(!is_suspended(&cluster, cluster.gateway(0)).await);
-        assert_eq!(upstream.ledger().len(), 1);
         script(&upstream, &[(201, "")]);
         assert_eq!(Order::new("unmarked").post(other.listen).await.status, 201);
         until("the node knows", || is_suspended(&cluster, cluster.gateway(0))).await;

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::required::library;
 use super::*;
 use crate::configuration::namings::apply;
 use crate::support::policy::digest;
@@ -87,7 +88,7 @@ fn restore_quarantines_only_operations_whose_journals_may_differ() {
         let (mut cluster, upstream) = start(&others("", "")).await;
         let gateway = cluster.gateway(0);
         let post = async |key| Order::new(key).deliver(gateway).await;
-        script(&upstream, &[(502, ""), (403, ""), (201, "complete")]);
+        library(&upstream, "a", &[(502, ""), (403, ""), (201, "complete")]);
         assert_eq!(post("open").await.code(), "outcome-unknown");
         cluster.cli("cluster backup backup --config 1.toml").await.unwrap();
         for key in ["lost", "late"] {
@@ -107,12 +108,12 @@ fn restore_quarantines_only_operations_whose_journals_may_differ() {
             let response = Order::new("held").path(path).deliver(gateway).await;
             assert_eq!(response.code(), "outcome-indeterminate");
         }
-        script(&upstream, &[(403, ""), (201, "complete")]);
+        library(&upstream, "a", &[(403, ""), (201, "complete")]);
         assert_eq!(post("lost").await.code(), "outcome-unknown");
         assert_eq!(post("lost").await.status, 201);
         assert_eq!(post("open").await.status, 201);
         let open = journals(&upstream, "open");
-        assert_eq!(open[2], format!("{}; restored", open[0]));
+        assert_eq!(open.last(), Some(&format!("{}; restored", open[0])));
 
         let end = format!("cluster end-quarantine --force --reason ok --api {}", cluster.api(0));
         cluster.cli(&end).await.unwrap();
@@ -213,17 +214,16 @@ fn revoked_api_key_does_not_become_a_passthrough_caller_after_a_restore() {
 fn unmarked_final_error_of_a_worker_is_not_stored_after_a_restore() {
     run(async {
         let (cluster, _upstream) = restored("").await;
-        let call = async |path, mut body: Value| {
-            (body["operation"], body["key"]) = ("orders".into(), "k".into());
-            crate::support::http::claims(cluster.api(0), "a", path, &body).await.unwrap().json()
-        };
-        let first = call("/v1/claims", json!({ "attempt": "1", "payload": 1 })).await;
+        let named = json!({ "operation": "orders", "key": "k" });
+        let call =
+            async |path, body| super::claims::call(&cluster, path, named.clone(), body).await;
+        let first = call("", json!({ "attempt": "1", "payload": 1 })).await;
         let headers = [("content-type", "application/vnd.oncegate.error+json-seq")];
         let response = json!({ "status": 200, "headers": headers });
         let error =
             json!({ "fence": first["fence"], "token": first["token"], "response": response });
-        assert_eq!(call("/v1/claims/complete", error).await["code"], "outcome-indeterminate");
-        let second = call("/v1/claims", json!({ "attempt": "2", "payload": 1 })).await;
+        assert_eq!(call("/complete", error).await["code"], "outcome-indeterminate");
+        let second = call("", json!({ "attempt": "2", "payload": 1 })).await;
         assert!(second["journal"].as_str().unwrap().ends_with("; restored"), "{second}");
     });
 }

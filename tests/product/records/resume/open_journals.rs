@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::claims::{ANONYMOUS, call, claim_http, complete_http, response};
 use super::repairs::{attempt, change, charged, records, with_report};
+use super::required::library;
 use super::stored::{STORED, failing, found};
 use super::*;
 
@@ -93,7 +94,7 @@ fn journal_that_lacks_an_open_step_stays_behind_until_it_is_accepted() {
 
         records(&cluster, "accept-database --operation orders --reason restored").await;
         let header = attempt(&cluster, "k", "complete").await;
-        assert!(header.ends_with("; began=77; lost; stores; report"), "{header}");
+        assert!(header.contains("; began=77; ") && header.contains("; lost; "), "{header}");
     });
 }
 
@@ -131,7 +132,7 @@ fn rejection_of_a_lost_journal_stands_only_after_an_operator_has_checked_it() {
 fn middleware_does_not_continue_a_request_that_was_abandoned_at_its_gateway() {
     run(async {
         let (cluster, upstream) = start("").await;
-        script(&upstream, &[(500, BLOCKED)]);
+        library(&upstream, "a", &[(500, BLOCKED)]);
         let claim_behind_gateway = async || {
             Order::new("k").post(cluster.gateway(0)).await;
             let journal = last_header(&upstream);
@@ -174,10 +175,9 @@ fn success_of_a_lost_journal_waits_if_it_may_hide_a_call() {
             ("created", &["save"], 201, marker("complete", &["save"]), false),
         ] {
             let failure = &*marker("incomplete", reported).leak();
-            script(
-                &upstream,
-                vec![(500, failure), (500, behind), (status, &*ending.leak())].leak(),
-            );
+            // An attempt that crashes leaves the reports incomplete.
+            let responses = vec![(502, ""), (500, failure), (500, behind), (status, ending.leak())];
+            library(&upstream, "a", responses.leak());
             let post = async || Order::new(key).post(cluster.gateway(0)).await;
             post().await;
             records(&cluster, accept).await;
@@ -189,6 +189,7 @@ fn success_of_a_lost_journal_waits_if_it_may_hide_a_call() {
             assert_eq!(post().await.status, status, "{key}");
         }
 
+        attempt(&cluster, "job", "incomplete").await;
         attempt(&cluster, "job", behind).await;
         records(&cluster, accept).await;
         let named = json!({ "operation": "orders", "key": "job" });

@@ -12,7 +12,7 @@ use crate::configuration::namings::apply;
 
 /// The `entry` of each attempt with this key.
 pub(super) fn entries(upstream: &Upstream, key: &str) -> Vec<String> {
-    journals(upstream, key).iter().map(|header| entry(header).to_owned()).collect()
+    headers(upstream, key).iter().map(|header| entry(header).to_owned()).collect()
 }
 
 /// Completes one request, from which the gateway learns the database `a`.
@@ -84,7 +84,7 @@ fn unmarked_rejection_reaches_its_client_and_an_identical_retry_keeps_the_journa
             }
             let changed = Order::new("k").body("{\"other\": 1}").post(cluster.gateway(0)).await;
             assert_eq!(changed.status, 201);
-            let sent = journals(&upstream, "k");
+            let sent = headers(&upstream, "k");
             let since = Vec::from_iter(sent.iter().map(|header| key_and_since(header).1));
             assert!(
                 since[0] == since[1] && since[1] == since[2] && since[2] < since[3],
@@ -154,7 +154,8 @@ fn library_of_0_6_0_begins_no_journal() {
             Response::builder().status(status).header(JOURNAL, marker).body(whole("")).unwrap()
         });
         script(&upstream, &[(404, "refused; reason=\"prefix\"")]);
-        assert_eq!(post(&cluster, "refused").await.code(), "outcome-unknown");
+        let refused = Order::new("refused").try_post(cluster.gateway(0)).await.unwrap();
+        assert_eq!(refused.json()["cause"], "journal-required");
         assert!(entries(&upstream, "refused").iter().all(|entry| entry == "ordinary"));
         cluster.logged(0, "upgrade a library of 0.6.0").await;
 

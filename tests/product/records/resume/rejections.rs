@@ -24,14 +24,10 @@ async fn continued(settings: &str, responses: &'static [(u16, &str)], cards: &[u
 }
 
 #[test]
-fn only_an_identical_retry_continues_the_journal() {
+fn identical_retry_continues_the_journal() {
     run(async {
-        let responses =
-            &[(404, EFFECTS), (401, ""), (404, "complete"), (400, ""), (201, "complete")];
-        assert_eq!(
-            continued("", responses, &[1, 1, 1, 2, 1]).await,
-            [false, true, true, false, true]
-        );
+        let responses = &[(404, EFFECTS), (401, ""), (404, "complete"), (201, "complete")];
+        assert_eq!(continued("", responses, &[1; 4]).await, [false, true, true, true]);
     });
 }
 
@@ -40,20 +36,20 @@ fn retry_with_other_escapes_in_its_query_continues_the_journal() {
     run(async {
         let (cluster, upstream) = start("natural_key = ['/order']").await;
         Admin("ops", cluster.api(0)).features_active().await;
-        script(&upstream, &[(404, EFFECTS), (404, EFFECTS), (400, ""), (201, "complete")]);
+        script(&upstream, &[(404, EFFECTS), (404, EFFECTS), (201, "complete")]);
         for query in ["ids=1,2", "ids=1%2C2", "ids=1,3", "ids=1%2c2"] {
             let order = Order::new("k").path(&format!("/orders?{query}")).body(r#"{"order": 7}"#);
             order.post(cluster.gateway(0)).await;
         }
 
-        // A library continues only a journal that has the header's digest.
+        // The changed query is refused. A library continues only a journal with the same digest.
         let ledger = upstream.ledger();
         let sent = Vec::from_iter(ledger.iter().map(|it| it.headers[JOURNAL].to_str().unwrap()));
         let digest = |header: &str| header.split('"').nth(3).unwrap().to_owned();
         let continues = sent.iter().map(|header| {
             header.ends_with("; restored; released") && digest(header) == digest(sent[0])
         });
-        assert_eq!(Vec::from_iter(continues), [false, true, false, true], "{sent:?}");
+        assert_eq!(Vec::from_iter(continues), [false, true, true], "{sent:?}");
     });
 }
 

@@ -231,8 +231,8 @@ fn decision_travels_until_a_handler_reports_on_it() {
         let public = record(&cluster, "k").await.to_string();
         assert!(!public.contains("5d1c") && !public.contains(CHARGE_KEY), "{public}");
 
-        let expected = "; provider=0; open=\"receipt\"; continued; stores; \
-            report; finished=1; decision=happened; step=\"receipt\"; \
+        let expected = "; provider=0; required; database=\"a\"; entry=always; open=\"receipt\"; \
+            stores; report; finished=1; decision=happened; step=\"receipt\"; \
             start=\"5d1c\"; result=\"eyJpZCI6N30\"; remembered=86400";
         for (marker, status) in [
             (BLOCKED.to_owned(), "library_too_old"),
@@ -247,7 +247,7 @@ fn decision_travels_until_a_handler_reports_on_it() {
         assert!(
             attempt(&cluster, "k", "complete")
                 .await
-                .ends_with("=86400; open=\"receipt\"; continued; stores; report; finished=1")
+                .ends_with("entry=always; open=\"receipt\"; stores; report; finished=1")
         );
     });
 }

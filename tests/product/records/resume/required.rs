@@ -80,7 +80,7 @@ pub(super) async fn post(cluster: &Cluster, key: &str) -> HttpResponse {
 }
 
 pub(super) fn pins(upstream: &Upstream, key: &str) -> Vec<String> {
-    journals(upstream, key)
+    headers(upstream, key)
         .iter()
         .map(|header| parameter(header, "database").unwrap().to_owned())
         .collect()

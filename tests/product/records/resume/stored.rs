@@ -313,10 +313,11 @@ fn auth_endpoint_is_asked_before_each_background_attempt() {
 fn request_that_may_have_run_without_a_journal_is_not_resent_by_a_later_marker() {
     run(async {
         let (cluster, upstream) = failing(STORED).await;
-        script(&upstream, &[(500, "")]);
+        script(&upstream, &[(201, ""), (500, "")]);
+        assert_eq!(Order::new("unmarked").deliver(cluster.gateway(0)).await.status, 201);
         let response = Order::new("k").deliver(cluster.gateway(0)).await;
         assert_eq!(response.json()["resume_for_ms"], Value::Null);
-        waits(&cluster, "k", "no_journal").await;
+        assert_eq!(found(&cluster, "k").await["next"]["reason"], "unmarked");
         is_not_resent(&cluster, &upstream, "k").await;
         assert_eq!(upstream.executions("k"), 1);
     });

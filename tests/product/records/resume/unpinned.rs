@@ -42,7 +42,8 @@ fn neither_a_worker_nor_middleware_releases_a_key() {
     run(async {
         let (cluster, _) = start_without_journal(ANONYMOUS).await;
         let named = json!({ "operation": "orders", "key": "job" });
-        let grant = call(&cluster, "", named.clone(), json!({ "attempt": "1" })).await;
+        let claim = json!({ "attempt": "1", "payload": 1 });
+        let grant = call(&cluster, "", named.clone(), claim).await;
         let held = json!({ "fence": grant["fence"], "token": grant["token"] });
         assert_eq!(call(&cluster, "/release", named, held).await["state"], "indeterminate");
 

@@ -3,6 +3,7 @@
 use super::fixtures::*;
 use super::*;
 use crate::cause::Cause;
+use crate::internal::decide::resume::resumes;
 use crate::internal::journal::fixtures::*;
 use crate::internal::journal::{Access, Journal, JournalClaim};
 use crate::internal::next::Operation;
@@ -37,7 +38,7 @@ fn background_attempts_wait_while_a_declaration_is_false_and_end_without_a_pin()
 #[test]
 fn claim_that_needs_a_pin_resumes_only_a_journal_that_has_one() {
     let claim = retry_with(JournalClaim { needs_pin: true, ..from_gateway(PINNED) });
-    let resumes = |journal| resume::resumes(&CONTEXT, &resuming(OVER, journal), &claim);
-    assert!(resumes(bound(Access::Known)));
-    assert!(!resumes(unpinned()));
+    let is_resumed = |journal| resumes(&CONTEXT, &resuming(OVER, journal), &claim);
+    assert!(is_resumed(bound(Access::Known)));
+    assert!(!is_resumed(unpinned()));
 }

@@ -29,6 +29,8 @@ pub(super) enum Setting {
     Required,
     /// `resume_for`, in a request that began without `journal`.
     Unpinned,
+    /// The same, while its operation was suspended.
+    Unjournaled,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +64,7 @@ pub(super) struct Shard {
 }
 
 impl Setting {
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::FailClosed,
         Self::Expire,
         Self::Takeover,
@@ -71,6 +73,7 @@ impl Setting {
         Self::ResumeFor,
         Self::Required,
         Self::Unpinned,
+        Self::Unjournaled,
     ];
 }
 
@@ -130,7 +133,7 @@ impl Shard {
         let hold = QuarantineRule::HoldUntilDecided { restored_at: self.now, lookup_max_age: None };
         Operation {
             resumes: !matches!(setting, Setting::FailClosed | Setting::Expire | Setting::Takeover),
-            has_journal: Some(setting != Setting::Suspended),
+            has_journal: Some(!matches!(setting, Setting::Suspended | Setting::Unjournaled)),
             stores_requests: matches!(
                 setting,
                 Setting::ResumeFor | Setting::Required | Setting::Unpinned
@@ -248,7 +251,8 @@ impl Shard {
     fn claim(&self, operation: &Operation) -> Claim {
         let hour = Millis::from_secs(3600);
         let request = StoredRequest { resume_for: hour, ..StoredRequest::default() };
-        let has_pin = self.setting != Setting::Unpinned || self.record.is_some();
+        let has_pin = !matches!(self.setting, Setting::Unpinned | Setting::Unjournaled)
+            || self.record.is_some();
         let journal = JournalClaim {
             is_suspended: operation.has_journal == Some(false),
             spans_restore: operation.spans_restore,
