@@ -88,10 +88,6 @@ def ignoring(is_enabled: object) -> AbstractContextManager[None]:
     return suppress(Exception) if is_enabled else nullcontext()
 
 
-def declared(journal: object, **others: object) -> Json:
-    return {"journal": journal} | others if os.environ.get("DECLARE_JOURNAL") == "1" else {}
-
-
 def execute(db: Any, statement: str) -> Any:
     if DRIVER == "sqlalchemy":
         from sqlalchemy import text
@@ -158,7 +154,7 @@ class Blocking:
             return {}, 200
         pay = partial(self.pay, key := body["id"])
         if path == "worker/pay":
-            return self.client.run("resumed", key, key, pay, **declared(self.journal))[0], 200
+            return self.client.run("resumed", key, key, pay, journal=self.journal)[0], 200
         return pay(request)
 
     def pay(self, payment: str, source: object) -> tuple[Any, int]:
@@ -237,9 +233,7 @@ class Asynchronous:
             return {}, 200
         pay = partial(self.pay, key := body["id"])
         if path == "worker/pay":
-            return (await self.client.run("resumed", key, key, pay, **declared(self.journal)))[
-                0
-            ], 200
+            return (await self.client.run("resumed", key, key, pay, journal=self.journal))[0], 200
         return await pay(request)
 
     async def pay(self, payment: str, source: object) -> tuple[Any, int]:
@@ -327,7 +321,8 @@ async def serve_starlette() -> None:
         asgi.IdempotencyMiddleware,
         client=client,
         caller=lambda _: "alice",
-        **declared(handler.journal, routes=ROUTES),
+        journal=handler.journal,
+        routes=ROUTES,
     )
     guarded.add_middleware(asgi.JournalMiddleware, routes=ROUTES)
 

@@ -410,8 +410,7 @@ def test_the_middleware_stores_no_exception_that_spring_swallows(
         assert "idempotent-replayed" in retry.headers
 
 
-def test_a_worker_declares_its_journal(server, databases, control, monkeypatch):
-    monkeypatch.setenv("DECLARE_JOURNAL", "1")
+def test_a_worker_declares_its_journal(server, databases, control):
     database = create_database(databases, "java")
     payment = Payment(control)
     payment.script = [Run(fails={"plan": 500}), Run(fails={"sent:charge": 500})]

@@ -304,8 +304,8 @@ def test_a_python_worker_stores_a_final_error_only_with_a_finished_journal(clust
     with oncegate.Client(cluster.api, "dev") as client:
         for work in (after_a_failure, decline):
             with pytest.raises(oncegate.OncegateError):
-                client.run("resumed", key, 1, work)
+                client.run("resumed", key, 1, work, journal=journal)
         for is_replay in (False, True):
             with pytest.raises(oncegate.FinalError) as raised:
-                client.run("resumed", key, 1, inside_a_step)
+                client.run("resumed", key, 1, inside_a_step, journal=journal)
             assert raised.value.replayed == is_replay

@@ -22,14 +22,10 @@ def site(
     tmp_path: Path,
     databases: Servers,
     control: Control,
-    monkeypatch: pytest.MonkeyPatch,
 ) -> Iterator[Site]:
     variant = request.param
-    monkeypatch.setenv("DECLARE_JOURNAL", "1")
     policy = (HERE / "journal-policy.toml").read_text()
-    (tmp_path / "policy.toml").write_text(
-        policy.replace('"resume"', f'"resume"\njournal = "{declared}"')
-    )
+    (tmp_path / "policy.toml").write_text(policy.replace('"always"', f'"{declared}"'))
     gateway, api = (f"127.0.0.1:{port}" for port in islice(free_ports(), 2))
     cluster = SimpleNamespace(gateway=f"http://{gateway}", api=f"http://{api}")
     command = [os.environ["ONCEGATE_BINARY"], "dev", "--nodes=1", "--listen", gateway, "--api", api]

@@ -56,9 +56,9 @@ class Api:
             self.succeeded.add(case.operation.label)
         return response.json()
 
-    def claim(self, key, operation="jobs"):
+    def claim(self, key, operation="jobs", **fields):
         name = {"operation": operation, "key": key}
-        grant = self.post("claims", 201, **name, attempt="1", payload=1)
+        grant = self.post("claims", 201, **name, attempt="1", payload=1, **fields)
         return name | {"fence": grant["fence"], "token": grant["token"]}
 
 
@@ -166,7 +166,8 @@ def console(api):
 def repairs(api: Api) -> None:
     steps = [{"name": "a", "state": "open", "start": "1"}]
     report = base64.urlsafe_b64encode(json.dumps({"steps": steps}).encode()).decode().rstrip("=")
-    api.post("claims/unknown", **api.claim("h", "journaled"), journal=f'blocked; report="{report}"')
+    grant = api.claim("h", "journaled", journal_database="a")
+    api.post("claims/unknown", **grant, journal=f'blocked; database="a"; report="{report}"')
     [record] = wait_for(lambda: api.get("admin/records", operation="journaled")["records"])
     assert api.get("admin/records/steps")["groups"]
     named = {"record": record["record"], "reason": "checked"}
@@ -193,6 +194,7 @@ def administration(api):
         name = "journaled"
         match = "POST /journaled"
         on_unknown = "resume"
+        journal = "always"
     """
     api.post("admin/policy", policy=(HERE / "policy.toml").read_text() + passthrough + reconciled)
     api.post("claims/unknown", **api.claim("g", "reconciled"))

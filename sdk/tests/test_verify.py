@@ -23,6 +23,7 @@ auth.passthrough = { tenant = "shop", credentials = "stable" }
 [[operation]]
 match = "POST /{mistake}"
 on_unknown = "resume"
+journal = "always"
 [[operation]]
 match = "POST /blind"
 forward.key = "scoped"

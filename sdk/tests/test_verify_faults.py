@@ -18,7 +18,6 @@ from verify_harness import (
     ALWAYS,
     RELEASE,
     REQUIRED,
-    RESUME,
     TAKEOVER,
     Bank,
     Script,
@@ -45,7 +44,7 @@ class Row:
     harm: str | None = None
     scenario: str = KILL
     says: str = "ran once"
-    policy: str = RESUME
+    policy: str = ALWAYS
     database: str = "sqlite"
     plan: dict[str, Any] | None = None
 
@@ -55,7 +54,7 @@ CHECKS_FIRST = python("checks_first no-library")
 TABLE = {
     # Correct
     "three steps": Row(python("three_steps"), policy=REQUIRED),
-    "three steps, always": Row(python("three_steps"), policy=ALWAYS),
+    "three steps, always": Row(python("three_steps")),
     "no library": Row(OWN_KEY, policy=TAKEOVER),
     "reconciled": Row(OWN_KEY, policy=RELEASE),
     "fails closed": Row(CHECKS_FIRST, says="would wait", policy=""),
@@ -117,9 +116,9 @@ for language, words in COMMANDS.items():
     command = shlex.join(map(str, words))
     nested = {"steps": [SAVE | {"calls": [CHARGE]}]}
     all_final = {"steps": [CHARGE | {"final": "all"}, SAVE], "catch": True}
-    TABLE[f"{language} correct"] = Row(command, policy=ALWAYS, database="postgresql", plan=nested)
+    TABLE[f"{language} correct"] = Row(command, database="postgresql", plan=nested)
     TABLE[f"{language} all final"] = Row(
-        command, "lost", 'error in "charge"', "any error as final", RESUME, "postgresql", all_final
+        command, "lost", 'error in "charge"', "any error as final", ALWAYS, "postgresql", all_final
     )
 
 SAMPLE = ["no library", "check and takeover", "504 is a decline"]
@@ -271,10 +270,10 @@ def test_library_makes_a_call_fail(client: str, new_shop: NewShop) -> None:
     ("command", "policy", "scenario"),
     [
         (CHECKS_FIRST, TAKEOVER, "kill inside the handler"),
-        (python("ignores_key"), RESUME, "steps"),
-        (f"ONCEGATE_VERIFY=1 {python('no_step')}", RESUME, "steps"),
-        (f"ONCEGATE_VERIFY=1 {python('named_by_row_without_key')}", RESUME, 'crash before "charge'),
-        (f"ONCEGATE_VERIFY=1 {python('fallback_key')}", RESUME, "warning fallback-key"),
+        (python("ignores_key"), ALWAYS, "steps"),
+        (f"ONCEGATE_VERIFY=1 {python('no_step')}", ALWAYS, "steps"),
+        (f"ONCEGATE_VERIFY=1 {python('named_by_row_without_key')}", ALWAYS, 'crash before "charge'),
+        (f"ONCEGATE_VERIFY=1 {python('fallback_key')}", ALWAYS, "warning fallback-key"),
     ],
     ids=["takeover", "no variable", "no step", "row name", "warning"],
 )
@@ -289,7 +288,7 @@ def test_strict_fails_on_what_was_not_tested(
 
 @slow
 def test_calls_of_a_queue_are_disturbed_too(new_shop: NewShop) -> None:
-    shop = new_shop(python("outbox"), RESUME)
+    shop = new_shop(python("outbox"), ALWAYS)
     report = shop.verify(*shop.real_faults())
     assert failures(report) == {}
     assert report["scenarios"][KILL]["verdict"] == "ran once"

@@ -17,9 +17,8 @@ import (
 )
 
 var (
-	journal       *oncegate.Journal
-	transact      transactor
-	workerOptions []oncegate.Option
+	journal  *oncegate.Journal
+	transact transactor
 )
 
 type plan struct {
@@ -229,7 +228,7 @@ func payAsWorker(w http.ResponseWriter, r *http.Request) {
 				return nil, err
 			}
 			return p.follow(ctx, attempt)
-		}, workerOptions...)
+		}, oncegate.WithJournal(journal))
 	respond(w, http.StatusOK, results, err)
 }
 
@@ -265,11 +264,7 @@ func serveJournal() {
 	client = must(oncegate.New(oncegate.Config{Endpoints: endpoints, APIKey: "dev"}))
 	alice := func(*http.Request) string { return "alice" }
 	protect := oncegate.Middleware{Client: client, Caller: alice}
-	guarded := protect.Handler(journal.Handler(http.HandlerFunc(pay)))
-	if os.Getenv("DECLARE_JOURNAL") == "1" {
-		guarded = protect.WithJournal(journal, "POST /guarded/pay").Handler(http.HandlerFunc(pay))
-		workerOptions = append(workerOptions, oncegate.WithJournal(journal))
-	}
+	guarded := protect.WithJournal(journal, "POST /guarded/pay").Handler(http.HandlerFunc(pay))
 	http.HandleFunc("POST /plain/", pay)
 	http.Handle("POST /guarded/", guarded)
 	http.HandleFunc("POST /worker/pay", payAsWorker)

@@ -61,12 +61,10 @@ final class JournalApplication extends HttpServlet {
     journal = database.journal().idleTimeout(idle);
     journal.createTables();
     var client = OncegateClient.builder(List.of(System.getenv("ONCEGATE_URL")), "dev").build();
-    boolean declares = "1".equals(System.getenv("DECLARE_JOURNAL"));
-    var operation = client.operation("resumed", Object.class);
-    jobs = declares ? operation.journal(journal) : operation;
+    jobs = client.operation("resumed", Object.class).journal(journal);
     var middleware = new IdempotencyFilter(client, request -> "alice");
     var tomcat = Application.start("", context -> {
-      register(context, declares ? middleware.journal(journal, ROUTES) : middleware, "/guarded/*");
+      register(context, middleware.journal(journal, ROUTES), "/guarded/*");
       register(context, new JournalFilter(journal), "/*");
       var servlet = context.addServlet("application", new JournalApplication());
       servlet.setAsyncSupported(true);

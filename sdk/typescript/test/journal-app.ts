@@ -59,7 +59,6 @@ const idleTimeoutMs = 1000 * Number(IDLE_SECONDS);
 const journal = new Journal(library.source, { callPool, idleTimeoutMs });
 const detailed = new Journal(library.source, { callPool, reportDetails: true });
 const routes = ["POST /plain/pay", "POST /guarded/pay"];
-const declared = process.env.DECLARE_JOURNAL === "1" ? { journal, routes } : {};
 const client = new Client(String(ONCEGATE_URL), { apiKey: "dev" });
 
 /** `fetch` would take much of the tests' time. */
@@ -139,7 +138,7 @@ async function follow(id: string, plan: Plan, attempt: Attempt<unknown>): Promis
 }
 
 const app = express();
-app.use("/guarded", idempotency(client, { caller: () => "alice", ...declared }));
+app.use("/guarded", idempotency(client, { caller: () => "alice", journal, routes }));
 app.use(express.json());
 app.post(["/plain/pay", "/plain/unlisted", "/guarded/pay"], async (req, res) => {
   const { id } = req.body as { id: string };
@@ -152,7 +151,7 @@ app.post("/worker/pay", async (req, res) => {
   const { id } = req.body as { id: string };
   const work = async (grant: Grant): Promise<object> =>
     follow(id, await control<Plan>("/plan", { id }), await journal.begin(grant));
-  res.json(await client.run("resumed", id, id, work, { journal: declared.journal }));
+  res.json(await client.run("resumed", id, id, work, { journal }));
 });
 app.post("/admin", async (req, res) => {
   const command = req.body as Command;
