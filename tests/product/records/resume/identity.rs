@@ -88,7 +88,8 @@ fn restore_quarantines_only_operations_whose_journals_may_differ() {
         let (mut cluster, upstream) = start(&others("", "")).await;
         let gateway = cluster.gateway(0);
         let post = async |key| Order::new(key).deliver(gateway).await;
-        library(&upstream, "a", &[(502, ""), (403, ""), (201, "complete")]);
+        library(&upstream, "a", &[(201, "complete"), (502, ""), (403, ""), (201, "complete")]);
+        assert_eq!(post("known").await.status, 201);
         assert_eq!(post("open").await.code(), "outcome-unknown");
         cluster.cli("cluster backup backup --config 1.toml").await.unwrap();
         for key in ["lost", "late"] {
