@@ -19,6 +19,8 @@ from typing import Any
 from wsgiref.simple_server import make_server
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
+from oncegate import FinalError
+
 DATABASE = os.environ["DATABASE_URL"]
 SQLITE_FILE = DATABASE.removeprefix("sqlite:///")
 SECRET = "sk_test_4eC39HqLyjWD"
@@ -361,7 +363,7 @@ def routed(handler: Callable[[Order], Response], is_catch_all: bool) -> WSGIAppl
         body = json.loads(environ["wsgi.input"].read(int(environ["CONTENT_LENGTH"])))
         try:
             response = handler(Order(body["id"], environ))
-        except Declined:
+        except (Declined, FinalError):
             response = DECLINE
         except (ProviderError, OSError):
             response = int(os.environ.get("FAILURE_STATUS", 502)), {"error": "no payment"}
