@@ -37,7 +37,6 @@ ONCE, TWICE, LOST = "ran once", "ran twice", "lost an effect"
 # A scenario that exposes each mistake, its verdict, and words that every failure's advice has.
 MISTAKES = {
     "outside": ('crash after "charge"', TWICE, "outside every step"),
-    "orm": ('crash inside "save"', TWICE, "outside the step's transaction"),
     "late-commit": ('crash after "save"', LOST, "outside the step's transaction"),
     "key": ('crash inside "charge"', TWICE, "Send it the key"),
     "timestamp": ('crash inside "charge"', LOST, "timestamp"),
@@ -102,7 +101,8 @@ def verify_shop(databases: Servers, folder: Path, names: list[str], **env: str) 
 
 
 def test_each_mistake_gets_its_own_advice(databases: Servers, tmp_path: Path) -> None:
-    reports = verify_shop(databases, tmp_path, ["correct", "uncounted", *MISTAKES])
+    reports = verify_shop(databases, tmp_path, ["correct", "uncounted", "orm", *MISTAKES])
+    assert "another session" in reports["orm"]["clean request"]["advice"]
     assert_ran_once(reports["correct"])
     assert reports["uncounted"]['crash inside "charge"']["verdict"] == "not checked"
     for mistake, (scenario, verdict, advice) in MISTAKES.items():
