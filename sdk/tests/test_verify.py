@@ -102,7 +102,7 @@ def verify_shop(databases: Servers, folder: Path, names: list[str], **env: str) 
 
 def test_each_mistake_gets_its_own_advice(databases: Servers, tmp_path: Path) -> None:
     reports = verify_shop(databases, tmp_path, ["correct", "uncounted", "orm", *MISTAKES])
-    assert "another session" in reports["orm"]["clean request"]["advice"]
+    assert "ORM's own session" in reports["orm"]["clean request"]["advice"]
     assert_ran_once(reports["correct"])
     assert reports["uncounted"]['crash inside "charge"']["verdict"] == "not checked"
     for mistake, (scenario, verdict, advice) in MISTAKES.items():
