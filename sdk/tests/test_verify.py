@@ -45,7 +45,7 @@ MISTAKES = {
     "swallowed": ('error in "charge"', ONCE, "swallows an error"),
     "swallowed-inside": ('failed call in "charge"', LOST, "recorded a call that failed"),
     "all-final": ('error in "charge"', LOST, "any error as final"),
-    "unjournaled": ("steps", "not checked", "Begin a journal"),
+    "unjournaled": ("clean request", "not checked", "Begin a journal"),
     "blind": ("gateway dies", TWICE, "does not find a request that ran"),
 }
 

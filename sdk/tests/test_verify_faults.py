@@ -99,7 +99,7 @@ TABLE = {
     "timestamp": Row(python("timestamp"), "stuck", says="/at differs"),
     "branch": Row(python("branches"), "stuck", says="another branch"),
     "swallowed": Row(python("swallows_error"), "stuck", 'error in "charge"', "swallows"),
-    "no journal": Row(CHECKS_FIRST, "twice", "steps", "Begin a journal"),
+    "no journal": Row(CHECKS_FIRST, "twice", "clean request", "keeps no journal"),
     "blind lookup": Row(
         CHECKS_FIRST,
         "twice",
