@@ -47,8 +47,14 @@ class Revealed(Login):
 
 
 class Private(pydantic.BaseModel):
-    stars: str = "*" * 9
+    stars: str = "*" * 10
     token: pydantic.SecretStr = pydantic.Field("", exclude=True)
+
+
+class Card(pydantic.BaseModel):
+    key: pydantic.SecretBytes | None = None
+    pin: pydantic.Secret[int] | None = None
+    count: int = 1
 
 
 def cycle():
@@ -67,6 +73,8 @@ REFUSED = {
     "result (PaymentIntent)": lambda: stripe.PaymentIntent.construct_from({"id": "pi"}, "sk"),
     "result.token (SecretStr)": lambda: {"token": pydantic.SecretStr("hidden")},
     "result[0].logins[0].token is a secret": lambda: [Account(logins=[Login(token="hidden")])],
+    "result.key is a secret": lambda: Card(key=b"hidden"),
+    "result.pin is a secret": lambda: Card(pin=1),
     "result.extra (Future)": lambda: Login(token="", extra=future()),
 }
 
@@ -108,7 +116,7 @@ def test_results_that_json_holds_are_stored():
         (Revealed(token="t"), login | {"token": "t"}),
         (Login(token=""), login | {"token": ""}),
     ]
-    cases += [(Private(token="t"), {"stars": "*" * 9})]
+    cases += [(Private(token="t"), {"stars": "*" * 10})]
     for key, (result, stored) in enumerate(cases):
         client.run("jobs", key, 1, lambda grant, result=result: result)
         assert next_run(client, key) == stored

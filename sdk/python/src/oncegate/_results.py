@@ -5,10 +5,11 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Set
 from typing import Any
 
-from ._json import encode, is_model, simplify
+from ._json import encode, is_model, simplify, validates_by_name
 
 # This also ends the path of a value that contains itself.
 _MAX_DEPTH = 32
+_MASK = "*" * 10
 
 
 class _MaskedError(ValueError):
@@ -20,7 +21,8 @@ def unmasked(value: Any) -> object:
     if not is_model(type(value)):
         return value
     form = simplify(value)
-    if path := _masked_path(value, form):
+    path = _masked_path(value, form)
+    if path is not None:
         raise _MaskedError(path)
     return form
 
@@ -55,17 +57,27 @@ def _failing_members(value: Any, convert: Callable[[Any], object]) -> Iterator[t
             yield label, member
 
 
-def _masked_path(model: object, form: object) -> str | None:
-    secrets = [(path, it) for path, it in _leaves(model) if hasattr(type(it), "get_secret_value")]
-    if not secrets:
+def _masked_path(model: Any, form: object) -> str | None:
+    if not any(_is_secret(it) for _, it in _leaves(model)):
         return None
 
-    # A field's own serializer may reveal its secret, or leave it out.
-    written = [it for _, it in _leaves(form)]
-    for path, secret in secrets:
-        if str(secret) in written and secret.get_secret_value() not in written:
+    # This dump lacks the secrets that a field excludes, or that a serializer always replaces.
+    kept = model.model_dump(round_trip=True, by_alias=not validates_by_name(model))
+    written = dict(_leaves(form))
+    for path, secret in _leaves(kept):
+        # A serializer for JSON may reveal a secret, or move it.
+        places = [written[path]] if path in written else written.values()
+        if _is_secret(secret) and any(_is_mask_of(secret, it) for it in places):
             return path
     return None
+
+
+def _is_secret(value: object) -> bool:
+    return hasattr(type(value), "get_secret_value")
+
+
+def _is_mask_of(secret: Any, written: object) -> bool:
+    return written in (_MASK, str(secret)) and written != secret.get_secret_value()
 
 
 def _leaves(value: object, outer: tuple[int, ...] = ()) -> Iterator[tuple[str, Any]]:
