@@ -3,10 +3,14 @@
 import asyncio
 import subprocess
 import sys
+import unittest
+from typing import Annotated
 
 import oncegate
 import pytest
 import sqlalchemy
+from fastapi import Depends, FastAPI
+from fastapi.testclient import TestClient
 from oncegate.testing import InMemoryClient
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
@@ -113,6 +117,22 @@ def test_a_block_refuses_its_own_task_only(cluster, engine, key):
     asyncio.run(scenario())
 
 
+def test_the_block_of_a_fastapi_dependency_is_refused(client, engine, key):
+    def transaction():
+        with Session(engine) as session, session.begin():
+            yield session
+
+    app = FastAPI()
+
+    @app.post("/")
+    def pay(db: Annotated[Session, Depends(transaction)]):
+        db.get(Payment, 1)
+        return client.run("jobs", key, 1, lambda grant: "paid")
+
+    with pytest.raises(oncegate.OncegateError, match="outside_transaction"):
+        TestClient(app).post("/")
+
+
 WRITES = {
     "added": lambda db, payment: db.add(Payment()),
     "flushed": lambda db, payment: db.add(Payment()) or db.flush(),
@@ -156,3 +176,20 @@ def test_the_transactions_of_tests_are_exempt(client, engine, key, rolled_back_s
         connection.begin()
         joined = Session(connection, join_transaction_mode="create_savepoint")
         assert client.run("jobs", key + "a", 1, lambda grant: save(joined)) == "saved"
+
+
+def test_the_transaction_of_a_unittest_fixture_is_exempt(client, engine, key):
+    class Case(unittest.TestCase):
+        def setUp(self):
+            connection = self.enterContext(engine.connect())
+            connection.begin()
+            self.session = self.enterContext(Session(connection))
+
+        def save(self, grant):
+            self.session.add(Payment())
+            self.session.commit()
+
+        def runTest(self):
+            client.run("jobs", key, 1, self.save)
+
+    Case().debug()

@@ -1,8 +1,10 @@
 """Keeps a key from being completed while its work's rows can still be rolled back."""
 
 import functools
+import inspect
 import os
 import sys
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
@@ -26,10 +28,11 @@ _UNCOMMITTED = (
 _TEST_PHASE = "PYTEST_CURRENT_TEST"
 # A server that a fixture has started inherits the variable, but runs no test.
 _INHERITED_PHASE = os.environ.get(_TEST_PHASE)
+_UNITTEST_FIXTURES = ("setUp", "setUpClass", "setUpModule")
 
 
 class _Holder(NamedTuple):
-    """A session or a connection, and the task or thread that has begun its transaction."""
+    """A session or a connection, and the task or thread that has last used it."""
 
     reference: ref[Any]
     owner: object
@@ -77,6 +80,8 @@ def _listen() -> None:
         return
     session = import_module("sqlalchemy.orm").Session
     library.event.listen(session, "after_transaction_create", _note_session)
+    # A framework such as FastAPI begins a request's transaction in another thread and context.
+    library.event.listen(session, "do_orm_execute", lambda state: _note_use(state.session))
     library.event.listen(library.engine.Engine, "begin", _note_beginning)
 
 
@@ -91,15 +96,27 @@ def _note_session(session: Any, transaction: Any) -> None:
         _of_tests.add(session.bind)
 
 
-def _note_beginning(holder: object) -> None:
+def _note_use(holder: object) -> None:
     others = [it for it in _open_holders() if it.reference() is not holder]
     _holders.set((*others, _Holder(ref(holder), current_owner())))
 
-    phase = os.environ.get(_TEST_PHASE, "")
-    if phase.endswith("(setup)") and phase != _INHERITED_PHASE:
+
+def _note_beginning(holder: object) -> None:
+    _note_use(holder)
+    if _is_in_fixture():
         _of_tests.add(holder)
     else:
         _of_tests.discard(holder)
+
+
+def _is_in_fixture() -> bool:
+    phase = os.environ.get(_TEST_PHASE, "")
+    if phase.endswith("(setup)") and phase != _INHERITED_PHASE:
+        return True
+    if "unittest" not in sys.modules:
+        return False
+    stack = traceback.walk_stack(inspect.currentframe())
+    return any(frame.f_code.co_name in _UNITTEST_FIXTURES for frame, _ in stack)
 
 
 def _open_holders() -> list[_Holder]:
