@@ -67,7 +67,7 @@ def main() -> None:
         problems.append("no test ran")
     if problems:
         sys.exit("\n".join(problems))
-    print(f"{len(results)} tests of the previous release ran, and only listed ones failed")
+    print(f"{len(results)} tests ran on the previous release's examples, and only listed ones failed")
 
 
 if __name__ == "__main__":
