@@ -50,7 +50,7 @@ pub enum SubmitError {
     ConfigMismatch,
     /// The shard is being restored from a backup, and is not open yet. Or the cluster is
     /// [held](crate::Client::hold_reason).
-    #[error("shard is being restored from a backup, awaits a restore, or belongs to a drill")]
+    #[error("shard is being restored, awaits a restore, has lost keys, or belongs to a drill")]
     Restoring,
     /// The tenant has reached its record or byte quota and cannot claim new keys.
     #[error("tenant quota exceeded")]

@@ -110,6 +110,9 @@ pub const RELEASE_0_13: u16 = 18;
 /// Adds claims that resume no journal without a pin.
 pub const PINNED_JOURNALS: u16 = 19;
 
+/// Adds the hold of a cluster that its own backup shows to be outdated.
+pub const OUTDATED_CLUSTERS: u16 = 19;
+
 /// The newest version that this release supports. It is also its wire version.
 pub const SUPPORTED: u16 = PINNED_JOURNALS;
 

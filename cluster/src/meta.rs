@@ -36,7 +36,7 @@ pub(crate) use self::extension::{Constants, Extension, MemberAddress};
 pub(crate) use self::healing::{Healing, HealingChange};
 pub use self::history::{FORMER_NAMINGS_BYTES_MAX, FormerNamings, POLICY_VERSIONS_MAX};
 pub(crate) use self::history::{History, NamingsChange};
-pub(crate) use self::hold::{Hold, HoldChange};
+pub(crate) use self::hold::{Evidence, Hold, HoldChange};
 pub use self::layout::{
     DRAINING_SETS_MAX, SetError, SetPlan, SetSpec, SetState, ShardSet, Survive,
 };

@@ -212,6 +212,9 @@ impl Node {
         let meta_group = starter.meta_group().await?;
         let router = Arc::new(starter.router(&config, addresses, &meta_group));
         starter.windows.follow(&router.features.active);
+        if founding.checks_backup {
+            router.first_look.expect();
+        }
         let quotas = starter.begin(&router, bootstrapper.is_first_member(config.id)).await?;
         let failure = watch::Sender::new(None);
         let obstacle = obstacle(config.id, &service, router.clone(), failure.subscribe());

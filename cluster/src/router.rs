@@ -56,6 +56,7 @@ use self::forward::{under_one_policy, wait_until_visible};
 pub(crate) use self::hedged_read::FollowerReplay;
 use self::leader_cache::LeaderCache;
 use self::shard_table::ShardTable;
+use crate::backup::FirstLook;
 use crate::capacity::Capacity;
 use crate::clock::{self, ClockGuard};
 use crate::config::Peer;
@@ -108,6 +109,7 @@ pub(crate) struct Router {
     metadata: watch::Sender<Arc<Meta>>,
     /// The same with its policy chunks, for serving other processes.
     pub(crate) meta_state: SharedMetaState,
+    pub(crate) first_look: FirstLook,
     /// Held while peers are updated, so that an older version cannot overwrite a newer one.
     updating_peers: Mutex<()>,
     /// Newer metadata whose chunks are still to be fetched, and the node that has them.
@@ -158,6 +160,7 @@ impl Router {
             meta_cache: LeaderCache::default(),
             metadata,
             meta_state: Arc::default(),
+            first_look: FirstLook::default(),
             updating_peers: Mutex::default(),
             to_download: watch::Sender::default(),
             features: FeatureTable::default(),

@@ -31,6 +31,7 @@ use self::leader_transfer::{GIVE_UP_MAX, TransferRequest, taken_over};
 pub(crate) use self::proposals::Proposals;
 pub(crate) use self::quota::Quotas;
 pub(crate) use self::waiters::Responder;
+use crate::backup::FirstLook;
 use crate::clock::ClockGuard;
 use crate::error::SubmitError;
 use crate::features::ActiveVersion;
@@ -100,6 +101,7 @@ impl ShardHandle {
         proposals: Proposals,
         version: ActiveVersion,
         metadata: SharedMetaState,
+        first_look: FirstLook,
     ) -> Self {
         let (mailbox, queue) = mpsc::channel(MAILBOX_MAX);
         // One transfer at a time: after the first, this node is no longer the leader.
@@ -113,6 +115,7 @@ impl ShardHandle {
                 proposals,
                 version,
                 metadata,
+                first_look,
                 queue,
                 request,
             )

@@ -7,6 +7,8 @@
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 binary=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
+# The examples found clusters in temporary directories, which may be on a container's own layer.
+export ONCEGATE_EPHEMERAL=true
 tools=${ONCEGATE_TOOLS:-$root/.oncegate/tools}/sdk
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

@@ -4,6 +4,7 @@ mod backups;
 mod clock;
 mod coverage;
 mod healing;
+mod holds;
 mod init;
 mod location;
 mod network;
@@ -15,7 +16,6 @@ mod reshard;
 mod resources;
 mod restore;
 mod safe_to_stop;
-mod start_empty;
 mod storage;
 mod table;
 
@@ -34,13 +34,13 @@ use crate::cli::response::decode;
 use backups::{BackupArgs, RecoverArgs};
 use clock::AcceptClockArgs;
 use healing::{DrainArgs, SetDeadAfterArgs, UndrainArgs};
+use holds::EndHoldArgs;
 use init::InitArgs;
 use prepare::PrepareArgs;
 use quarantine::EndQuarantineArgs;
 use reshard::ReshardArgs;
 use restore::RestoreArgs;
 use safe_to_stop::SafeToStopArgs;
-use start_empty::StartEmptyArgs;
 
 /// The timeout of one status request.
 const POLL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -111,7 +111,12 @@ enum ClusterCommand {
     /// cluster's backup. The keys in that backup can then execute again
     #[command(after_help = "Example:\n  \
         oncegate cluster start-empty --config oncegate.toml --reason \"staging was reset\"")]
-    StartEmpty(StartEmptyArgs),
+    StartEmpty(EndHoldArgs),
+    /// Let a cluster execute keys although its backup location shows that it lacks some. Those that
+    /// you have not imported can then execute again
+    #[command(after_help = "Example:\n  \
+        oncegate cluster accept-lost-keys --config oncegate.toml --reason \"keys imported\"")]
+    AcceptLostKeys(EndHoldArgs),
     /// Create a backup from a stopped node after permanent loss of quorum
     #[command(after_help = "Example:\n  \
         oncegate cluster recover recovered --config oncegate.toml --fill-from backups/payments\n\n\
@@ -256,7 +261,8 @@ pub(super) fn run(args: &ClusterArgs) -> Result<(), CliError> {
         ClusterCommand::SetDeadAfter(args) => healing::set_dead_after(args),
         ClusterCommand::Backup(args) => backups::take(args),
         ClusterCommand::Restore(args) => restore::run(args),
-        ClusterCommand::StartEmpty(args) => start_empty::run(args),
+        ClusterCommand::StartEmpty(args) => holds::start_empty(args),
+        ClusterCommand::AcceptLostKeys(args) => holds::accept_lost_keys(args),
         ClusterCommand::Recover(args) => backups::recover(args),
         ClusterCommand::EndQuarantine(args) => quarantine::end(args),
         ClusterCommand::AcceptClock(args) => clock::accept(args),

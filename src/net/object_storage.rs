@@ -23,7 +23,6 @@ pub(crate) use self::location::Location;
 pub(crate) struct ObjectStorage {
     location: Location,
     backend: Backend,
-    must_exist: bool,
 }
 
 enum Backend {
@@ -41,12 +40,7 @@ impl ObjectStorage {
                 Backend::Bucket(cloud::client(bucket, retries), bucket.prefix.clone())
             }
         };
-        Self { location, backend, must_exist: false }
-    }
-
-    /// Sets whether a new cluster waits for a missing location, instead of taking it for empty.
-    pub(crate) fn must_exist(self, must_exist: bool) -> Self {
-        Self { must_exist, ..self }
+        Self { location, backend }
     }
 
     /// The store, and the path of `name` in it.
@@ -142,21 +136,6 @@ impl cluster::backup::ObjectStore for ObjectStorage {
         .boxed()
     }
 
-    fn is_absent(&self) -> BoxFuture<'_, bool> {
-        async move {
-            if self.must_exist {
-                return false;
-            }
-            let Backend::Directory(root) = &self.backend else {
-                let is_no_bucket = |it: io::Error| it.to_string().contains(": NoSuchBucket");
-                return self.list("").await.is_err_and(is_no_bucket);
-            };
-            let root = root.clone();
-            tokio::task::spawn_blocking(move || directory::is_absent(&root)).await.unwrap_or(false)
-        }
-        .boxed()
-    }
-
     fn prefers_lookups(&self) -> bool {
         matches!(self.backend, Backend::Bucket(..))
     }
@@ -204,9 +183,8 @@ mod tests {
         let store = ObjectStorage::new(Location::Directory(root.clone()), Retries::Few);
         let put = |text| store.put("parts/1".to_owned(), Bytes::from(text), true);
         assert!(put("unmounted").await.is_err() && store.list("parts").await.is_err());
-        assert!(!root.exists() && store.is_absent().await);
+        assert!(!root.exists());
         std::os::unix::fs::symlink("volume", parent.path().join("a b")).unwrap();
-        assert!(!store.is_absent().await);
         fs::create_dir(parent.path().join("volume")).unwrap();
         fs::create_dir_all(&root).unwrap();
         assert!(store.list("parts").await.unwrap().is_empty());

@@ -1,6 +1,5 @@
 //! Runs the continuous backup on its own thread, so that hashing and encoding delay no request.
 
-use std::time::Duration;
 use std::{io, thread};
 
 use cluster::Client;
@@ -21,22 +20,12 @@ const MEMORY_PER_THREAD: u64 = 32 << 20;
 /// backup intact, and a call to a lost mount may never return.
 pub(super) fn start(client: Client, cluster: String, options: &ProcessOptions, stop: Stop) {
     let Some(location) = options.backup.clone() else { return };
-    let must_exist = options.backup_must_exist;
-    let delay = options.backup_delay;
     let failed = |error: io::Error| tracing::error!(%error, "cannot start the continuous backup");
-    let work =
-        move || run(&client, &cluster, location, must_exist, delay, stop).unwrap_or_else(failed);
+    let work = move || run(&client, &cluster, location, stop).unwrap_or_else(failed);
     thread::Builder::new().name("backup".to_owned()).spawn(work).map_or_else(failed, drop);
 }
 
-fn run(
-    client: &Client,
-    cluster: &str,
-    location: Location,
-    must_exist: bool,
-    delay: Duration,
-    mut stop: Stop,
-) -> io::Result<()> {
+fn run(client: &Client, cluster: &str, location: Location, mut stop: Stop) -> io::Result<()> {
     let threads = cluster::internal::total_memory() / MEMORY_PER_THREAD;
     let runtime = Builder::new_current_thread()
         .max_blocking_threads(threads.clamp(THREADS_MIN, THREADS_MAX) as usize)
@@ -44,13 +33,9 @@ fn run(
         .enable_all()
         .build()?;
     runtime.block_on(async {
-        let store = ObjectStorage::new(location, Retries::Few).must_exist(must_exist);
-        let backup = async {
-            tokio::time::sleep(delay).await;
-            run_continuously(client, cluster, &store).await
-        };
+        let store = ObjectStorage::new(location, Retries::Few);
         tokio::select! {
-            _ = backup => {}
+            _ = run_continuously(client, cluster, &store) => {}
             () = stop.requested() => {}
         }
     });

@@ -15,10 +15,7 @@ const CONTAINER_MARKS: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
 /// Names such a directory in the log, the status and a metric. The node may be a trial, or rely on
 /// its peers, so it still runs.
 pub(crate) fn check(data_dir: &Path, client: &Client) {
-    let Ok(path) = data_dir.canonicalize() else { return };
-    let is_container = CONTAINER_MARKS.iter().any(|mark| Path::new(mark).exists());
-    let found = storage_of(&path, &mounts::read(), is_container);
-
+    let found = storage(data_dir);
     for kind in EphemeralStorage::ALL {
         gauge!(EPHEMERAL_DATA_DIR, "storage" => kind.name()).set(u8::from(found == Some(kind)));
     }
@@ -27,10 +24,16 @@ pub(crate) fn check(data_dir: &Path, client: &Client) {
         tracing::warn!(
             "the data directory {} is on {}. Keys that are lost with it can execute again; put it \
              on a persistent volume",
-            path.display(),
+            data_dir.display(),
             storage.description()
         );
     }
+}
+
+/// What an existing directory is on, unless that lasts.
+pub(crate) fn storage(directory: &Path) -> Option<EphemeralStorage> {
+    let is_container = CONTAINER_MARKS.iter().any(|mark| Path::new(mark).exists());
+    storage_of(&directory.canonicalize().ok()?, &mounts::read(), is_container)
 }
 
 fn storage_of(path: &Path, mounts: &[Mount], is_container: bool) -> Option<EphemeralStorage> {

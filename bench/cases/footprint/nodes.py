@@ -46,6 +46,7 @@ class FirstCluster(Cluster):
             "--policy=policy.toml",
             f"--node-id={process}",
             f"--data-dir=data/{process}",
+            "--ephemeral",
             f"--listen={self.address(process, GATEWAY_PORT)}",
             f"--api-listen={self.address(process, API_PORT)}",
             f"--advertise={self.address(process, PEER_PORT)}",

@@ -12,6 +12,7 @@
 //! | `index/NUMBER` | The lists of parts. The highest number is the backup, and a writer commits by creating the next one, which fails if it exists |
 //! | `parts/NUMBER-RANDOM` | Records, a journal object, or the policy and the other metadata. `NUMBER` is the index that the writer started from |
 //! | `recent` | The number of a recent index, at which a reader starts to list. It is only a hint |
+//! | `owner` | The ID of the new cluster that found the location empty, and reserved it |
 //! | `probe-RANDOM` | Exists for a moment, to test conditional writes |
 //!
 //! A restore [downloads](download()) the backup into the format of a backup directory.
@@ -23,6 +24,7 @@ mod history;
 mod index;
 mod journal;
 mod location;
+mod outdated;
 mod predecessor;
 mod shard_copy;
 mod writer;
@@ -78,12 +80,6 @@ pub trait ObjectStore: Display + Send + Sync {
                 read => read.map(|_| true),
             }
         })
-    }
-
-    /// Whether the bucket or directory itself is known not to exist.
-    #[doc(hidden)]
-    fn is_absent(&self) -> BoxFuture<'_, bool> {
-        Box::pin(std::future::ready(false))
     }
 
     /// Whether [`Self::exists`] costs less than a listing, and sees a new object as soon. On a

@@ -35,8 +35,18 @@ impl Origin {
     }
 
     pub(super) fn hex(self) -> String {
-        format!("{:032x}", u128::from_be_bytes(self.cluster))
+        hex(self.cluster)
     }
+}
+
+pub(super) fn hex(cluster: ClusterId) -> String {
+    format!("{:032x}", u128::from_be_bytes(cluster))
+}
+
+/// The name of a constant that every cluster has which descends from `cluster` by restores. Backups
+/// carry the constants, so each restore passes the earlier ones on.
+pub(super) fn ancestor_constant(cluster: ClusterId) -> String {
+    format!("restored from {}", hex(cluster))
 }
 
 /// The finish time of the backup that the cluster was or is being restored from.

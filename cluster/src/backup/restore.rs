@@ -9,7 +9,7 @@ use protocol::Timestamp;
 use protocol::command::ShardCommand;
 
 use super::directory::Backup;
-use super::origin::restored_from;
+use super::origin::{ancestor_constant, restored_from};
 use super::{BackupError, Progress, of, unusable};
 use crate::client::Client;
 use crate::clock;
@@ -183,6 +183,9 @@ impl<'a> Restoration<'a> {
     /// Restores the constants, on which record names may depend. The command is idempotent.
     async fn restore_constants(&self) -> Result<(), BackupError> {
         let mut constants = self.backup.manifest.constants.clone();
+        if let Some(origin) = self.backup.manifest.origin {
+            constants.insert(ancestor_constant(origin.cluster), [0; 32]);
+        }
         if self.backup.was_quarantined() {
             constants.insert(nested_restore(self.epoch), [0; 32]);
         }

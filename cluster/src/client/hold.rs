@@ -20,18 +20,41 @@ impl Client {
     /// backup of another cluster. Returns whether the cluster was waiting for that.
     ///
     /// # Errors
-    /// See [`SubmitError`]; the call is safe to repeat. A drill cluster gets [`Refusal::State`].
+    /// See [`SubmitError`]; the call is safe to repeat. Another hold gets [`Refusal::State`].
     pub async fn start_empty(
         &self,
         deadline: Instant,
     ) -> Result<Result<bool, Refusal>, SubmitError> {
-        if self.latest_metadata(deadline).await?.summary.hold.is_none() {
-            return Ok(Ok(false));
-        }
-        Ok(self.change_hold(HoldChange::Release, deadline).await?.map(|_| true))
+        self.release(|hold| matches!(hold, Hold::Unchecked(_) | Hold::BackupFound), deadline).await
     }
 
-    /// Why this cluster grants no claim: it awaits a restore, or it is a drill. Usually `None`.
+    /// Lets a cluster grant claims although its backup location shows keys that it lacks. That
+    /// backup never holds it again. Returns whether the cluster was waiting for that.
+    ///
+    /// # Errors
+    /// As for [`Client::start_empty`].
+    pub async fn accept_lost_keys(
+        &self,
+        deadline: Instant,
+    ) -> Result<Result<bool, Refusal>, SubmitError> {
+        self.release(|hold| matches!(hold, Hold::Outdated(_)), deadline).await
+    }
+
+    async fn release(
+        &self,
+        is_meant: fn(&Hold) -> bool,
+        deadline: Instant,
+    ) -> Result<Result<bool, Refusal>, SubmitError> {
+        Ok(match &self.latest_metadata(deadline).await?.summary.hold {
+            None => Ok(false),
+            Some(hold) if is_meant(hold) => {
+                self.change_hold(HoldChange::Release, deadline).await?.map(|_| true)
+            }
+            Some(_) => Err(Refusal::State),
+        })
+    }
+
+    /// Why this cluster grants no claim: it is new, outdated or a drill. Usually `None`.
     pub fn hold_reason(&self) -> Option<String> {
         let drill = "this cluster was restored with --drill, so it replays keys but executes none";
         match self.hold()? {

@@ -7,6 +7,7 @@ use crate::control::report::Readiness;
 use crate::control::status::Predecessor;
 use crate::health::services::ServiceChecks;
 use crate::health::traffic::{Level, Offer, POLL_INTERVAL};
+use crate::meta::{Evidence, Hold};
 use crate::raft::Fault;
 use crate::types::ShardId;
 
@@ -40,7 +41,10 @@ impl Client {
         }
         // The processes that serve better are in another cluster, so no comparison finds them.
         let status = &self.control().status;
-        if status.former_peer().is_some() || status.predecessor() != Predecessor::Silent {
+        if status.former_peer().is_some()
+            || status.predecessor() != Predecessor::Silent
+            || self.hold() == Some(Hold::Outdated(Evidence::Successor))
+        {
             return self.readiness();
         }
         let level = self.level(fault.is_some());

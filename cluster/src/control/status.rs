@@ -93,7 +93,8 @@ impl StatusReporter {
 
     /// Whether this cluster has found a backup, or has yet to look for one.
     pub(crate) fn awaits_restore(&self) -> bool {
-        !matches!(self.router.meta_state().summary.hold, None | Some(Hold::Drill))
+        let hold = &self.router.meta_state().summary.hold;
+        matches!(hold, Some(Hold::Unchecked(_) | Hold::BackupFound))
     }
 
     /// The state of the backup's cluster. It matters only until this one is restored or started.
@@ -110,7 +111,7 @@ impl StatusReporter {
         *self.predecessor.lock().expect("no holder panics") = state;
     }
 
-    /// Why a new cluster executes no key, and what its operator should do.
+    /// Why a held cluster executes no key, and what its operator should do.
     pub(crate) fn hold_obstacle(&self) -> Option<String> {
         match self.former_peer() {
             Some(peer) => Some(format!(
@@ -161,7 +162,13 @@ impl StatusReporter {
             return Some("a policy change that renames records is in progress".to_owned());
         }
         let connected = self.router.transport().connected();
-        self.router.shard_ids().find_map(|id| self.shard_obstacle(id, &connected))
+        if let Some(obstacle) =
+            self.router.shard_ids().find_map(|id| self.shard_obstacle(id, &connected))
+        {
+            return Some(obstacle);
+        }
+        let is_looking = self.router.first_look.is_awaited();
+        is_looking.then(|| "this node is comparing its keys with its backup".to_owned())
     }
 
     /// The shards in which this process can claim keys. A leader counts only if a quorum confirmed

@@ -26,9 +26,6 @@ const STORED_BYTES_MAX: usize = 128 << 20;
 /// The most operations in [`Summary::journals`]. Replicas must agree on it too.
 const JOURNALS_MAX: usize = 2000;
 
-/// The most IDs in [`Summary::stopped_backups`]. Replicas must agree on it too.
-const STOPPED_BACKUPS_MAX: usize = 256;
-
 /// A command of the meta group. The order of the variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MetaCommand {
@@ -291,10 +288,7 @@ impl MetaState {
 
     fn with_stopped_backup(&self, id: u64) -> Result<Self, Refusal> {
         let mut summary = Summary::clone(&self.summary);
-        let stopped = &mut summary.stopped_backups;
-        if !stopped.contains(&id) {
-            stopped.push(id);
-            stopped.drain(..stopped.len().saturating_sub(STOPPED_BACKUPS_MAX));
+        if summary.stop_backup(id) {
             summary.meta.version += 1;
         }
         self.assemble(summary, self.chunks.clone()).map_err(|_| Refusal::State)

@@ -123,10 +123,11 @@ impl ReplicaFactory {
         let (guard, disk, quotas) = (self.guard.clone(), self.disk.clone(), quotas.clone());
         let (admission, proposals) = (self.admission.clone(), self.proposals.clone());
         let (version, metadata) = (router.features.active.clone(), router.meta_state.clone());
+        let first_look = router.first_look.clone();
         let started = engine.spawn(async move {
             let replica = Replica::start(parts).await?;
             Ok(ShardHandle::start(
-                replica, guard, disk, quotas, admission, proposals, version, metadata,
+                replica, guard, disk, quotas, admission, proposals, version, metadata, first_look,
             ))
         });
         started.await.map_err(|error| StartError::Engine(format!("shard {shard}: {error}")))?

@@ -24,12 +24,13 @@ use super::quota::Quotas;
 use super::repair::Repair;
 use super::stamper::{Stamp, Stamper};
 use super::waiters::Waiters;
+use crate::backup::FirstLook;
 use crate::capacity::Shortage;
 use crate::clock::{self, ClockGuard};
 use crate::codec::{Encoding, Enveloped};
 use crate::error::SubmitError;
 use crate::features::ActiveVersion;
-use crate::meta::SharedMetaState;
+use crate::meta::{Hold, SharedMetaState};
 use crate::raft::Replica;
 use crate::runtime::{memory, metric_names};
 use crate::storage::space::DiskWatch;
@@ -60,6 +61,7 @@ pub(super) struct Actor {
     proposals: Proposals,
     version: ActiveVersion,
     metadata: SharedMetaState,
+    first_look: FirstLook,
     expiry: Expiry,
     #[cfg(feature = "testing")]
     exchange: injected_bugs::Exchange,
@@ -75,6 +77,7 @@ impl Actor {
         proposals: Proposals,
         version: ActiveVersion,
         metadata: SharedMetaState,
+        first_look: FirstLook,
         mailbox: mpsc::Receiver<Submit>,
         transfers: mpsc::Receiver<TransferRequest>,
     ) -> Self {
@@ -91,6 +94,7 @@ impl Actor {
             proposals,
             version,
             metadata,
+            first_look,
             expiry: Expiry::new(),
             #[cfg(feature = "testing")]
             exchange: injected_bugs::Exchange::default(),
@@ -231,15 +235,26 @@ impl Actor {
         }
     }
 
-    /// The error for new claims while the cluster is, or may be, [held](crate::meta::Hold).
+    /// The error for new claims while the cluster is, or may be, [held](Hold).
     fn hold_error(&self) -> Option<SubmitError> {
         let epoch = self.replica.counters().last_fence.epoch();
+        // The look ends after it has set its hold, so this order cannot miss both.
+        let is_looking = self.first_look.is_awaited();
         let state = self.metadata.lock().expect("no holder panics");
         if state.version == 0 || state.quarantine.as_ref().map_or(0, |it| it.epoch) < epoch {
             // This node's metadata is behind its shard. The router retries this error.
             return Some(SubmitError::NoLeader);
         }
-        state.summary.hold.as_ref().map(|_| SubmitError::Restoring)
+        match state.summary.hold {
+            Some(_) => Some(SubmitError::Restoring),
+            None => is_looking.then_some(SubmitError::NoLeader),
+        }
+    }
+
+    /// An operator imports the keys that an outdated cluster lacks before ending its hold.
+    fn takes_imports_while_held(&self) -> bool {
+        let state = self.metadata.lock().expect("no holder panics");
+        matches!(state.summary.hold, Some(Hold::Outdated(_)))
     }
 
     /// Rejects imports, and every claim but that of a completed record which no other command in
@@ -262,7 +277,8 @@ impl Actor {
                     statuses.next() != Some(RecordStatus::Completed)
                         || changed.contains(&claim.name)
                 }
-                command => matches!(command, Command::Import(_)),
+                Command::Import(_) => !self.takes_imports_while_held(),
+                _ => false,
             };
             if is_refused {
                 submit.respond.send(Err(error.clone()));

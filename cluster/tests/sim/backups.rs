@@ -84,6 +84,34 @@ fn backup_with_lost_keys_stays_stopped_until_it_gets_a_new_location() {
 }
 
 #[test]
+fn cluster_with_lost_keys_grants_nothing_until_an_operator_accepts_that_once() {
+    play(SUPPORTED, async |stage| {
+        stage.lose_backed_up_keys(false).await;
+        assert!(!stage.grants_a_key().await);
+        stage.restart_all().await;
+        assert!(!stage.grants_a_key().await);
+
+        stage.pay(1).await;
+        stage.restart_all().await;
+        sleep(A_WHILE).await;
+        assert!(!stage.is_outdated().await && stage.grants_a_key().await);
+    });
+}
+
+#[test]
+fn location_that_is_down_holds_nothing_until_it_shows_lost_keys() {
+    play(SUPPORTED, async |stage| {
+        stage.lose_backed_up_keys(true).await;
+        stage.pay(1).await;
+        assert!(!stage.was_held.get());
+
+        stage.location.set_down(false);
+        sleep(A_WHILE).await;
+        assert!(!stage.grants_a_key().await);
+    });
+}
+
+#[test]
 fn history_that_overtakes_the_backup_unseen_is_copied_again() {
     play(SUPPORTED, async |stage| {
         stage.overtake_unseen().await;
@@ -106,6 +134,7 @@ fn revert_that_loses_no_key_does_not_stop_the_backup() {
         stage.assert_backup_is_whole().await;
         stage.pay(10).await;
         stage.assert_backup_is_whole().await;
+        assert!(!stage.was_held.get());
     });
 }
 

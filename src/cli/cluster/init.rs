@@ -278,7 +278,7 @@ fn process(args: &InitArgs, id: usize) -> String {
         text += "\n[encryption]\nkey_file = \"encryption.key\"\n";
     }
     if let Some(location) = &args.backup {
-        text += &format!("\n[backup]\nurl = {}\nmust_exist = true\n", json!(location));
+        text += &format!("\n[backup]\nurl = {}\n", json!(location));
     }
     if let Some(upstream) = &args.upstream {
         text += &format!("\n[gateway]\nlisten = \"[::]:{GATEWAY_PORT}\"\n");

@@ -41,7 +41,7 @@ pub(super) fn run(args: &PrepareArgs) -> Result<(), CliError> {
         && let Err(error) = prepare_backup(backup, owner)
     {
         // A new cluster would wait for the directory, whereas a running one serves without it.
-        if options.backup_must_exist && may_form_cluster(&process) {
+        if may_form_cluster(&process) {
             return Err(error);
         }
         eprintln!("warning: {error}");

@@ -1,4 +1,4 @@
-//! The flags by which `backup` and `restore` find the configuration file of a node.
+//! The flags by which commands such as `restore` find the configuration file of a node.
 //!
 //! These commands reach the cluster with its secret, and not through the admin API. A node that
 //! runs with `serve --data-dir` keeps its generated configuration file in that directory.

@@ -7,7 +7,6 @@ use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use cluster::{Address, remembered_peers};
 use sha2::{Digest, Sha256};
@@ -21,6 +20,7 @@ use crate::cli::{CliError, DEFAULT_POLICY, InitialPolicy, bind, folder, read_pol
 use crate::config::keyring::{FROM_VARIABLE, Keyring, SecretList};
 use crate::config::{ConfigError, Policy, Process, Severity, is_loopback};
 use crate::net::object_storage::Location;
+use crate::server::ephemeral;
 use crate::server::runtime::STARTUP_WAIT;
 use crate::service::policy::refuse_empty;
 
@@ -40,9 +40,6 @@ const PEER_PORT: &str = "peer-port";
 /// Marks a directory whose gateway also listens on IPv6 by default. One from an earlier release
 /// lacks it, because its firewall may cover only IPv4.
 const BOTH_FAMILIES: &str = "both-families";
-
-/// How long the other nodes of a running cluster take to dial a node that has come back.
-const REDIAL_WAIT: Duration = Duration::from_secs(3);
 
 /// One for each node of the cluster that this one may grow into. Directories depend on it.
 const SHARDS: u16 = 3;
@@ -84,10 +81,6 @@ pub(super) fn prepare(node: &NodeOptions, policy: Option<PathBuf>) -> Result<Set
     dir.publish_api(api.local_addr().unwrap_or(node.api_listen))?;
     options.startup_wait = STARTUP_WAIT;
     options.advertised.clone_from(&node.advertise);
-    if node.advertise.is_some() && node.join.is_none() {
-        // An empty backup location does not prove a first start: it may have been lost too.
-        options.backup_delay = REDIAL_WAIT;
-    }
     options.local_admin = Some(Sha256::digest(dir.secret(ADMIN_TOKEN)?).into());
     // A node that may await a restore or its admission leaves this to `Deployment::remember_key`.
     let may_wait = (node.backup.is_some() || node.join.is_some()) && dir.read(KEY_ID)?.is_none();
@@ -183,6 +176,18 @@ fn obstacle(
         && !path.is_dir()
     {
         format!("the backup directory {} does not exist; mount or create it", path.display())
+    } else if dir.is_new()
+        && node.join.is_none()
+        && node.backup.is_none()
+        && !node.is_ephemeral
+        && let Some(storage) = ephemeral::storage(&node.data_dir)
+    {
+        format!(
+            "the data directory {} is on {}, so the next deploy would lose its keys and run them \
+             again. Put it on a persistent volume, or pass --backup. For a trial, pass --ephemeral",
+            node.data_dir.display(),
+            storage.description()
+        )
     } else {
         return Ok(None);
     };
@@ -222,8 +227,7 @@ fn process_file(
         settings.insert("cluster.secret_file", string(dir.path(LOCAL_SECRET).display()));
     }
     if let Some(location) = &node.backup {
-        settings
-            .extend([("backup.url", string(location)), ("backup.must_exist", true.to_string())]);
+        settings.insert("backup.url", string(location));
     }
     let is_taken = |name: &str| {
         settings.contains_key(name) || name.starts_with("backup") || name == "cluster.policy"

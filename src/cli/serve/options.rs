@@ -30,6 +30,10 @@ pub(super) struct NodeArgs {
     /// Back up continuously to an s3://, gs:// or az:// URL, or to an existing directory
     #[arg(long, value_name = "LOCATION")]
     backup: Option<String>,
+    /// For a trial: start without --backup although the data directory will not outlast its
+    /// container. Keys that are lost with it can execute again
+    #[arg(long)]
+    ephemeral: bool,
     /// Gateway address [default: every address of the host, on $PORT or else 8080]
     #[arg(long, value_name = "ADDR")]
     listen: Option<String>,
@@ -59,6 +63,7 @@ pub(super) struct NodeOptions {
     pub(super) upstreams: Vec<String>,
     pub(super) data_dir: PathBuf,
     pub(super) backup: Option<Location>,
+    pub(super) is_ephemeral: bool,
     pub(super) listen: SocketAddr,
     pub(super) has_default_listen: bool,
     pub(super) api_listen: SocketAddr,
@@ -99,10 +104,13 @@ impl NodeArgs {
             settings.extend(option("set", &Some(given.clone()), setting)?);
         }
         let api_listen = option("api-listen", &self.api_listen, parse_socket_addr)?;
+        let switch = |it: &str| it.parse().map_err(|_| "must be true or false".to_owned());
+        let is_ephemeral = self.ephemeral || option("ephemeral", &None, switch)? == Some(true);
         Ok(NodeOptions {
             upstreams,
             data_dir: data_dir.into(),
             backup: option("backup", &self.backup, backup)?,
+            is_ephemeral,
             listen,
             has_default_listen,
             api_listen: api_listen.unwrap_or((Ipv4Addr::LOCALHOST, API_PORT).into()),

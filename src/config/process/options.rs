@@ -20,15 +20,11 @@ use crate::net::object_storage::Location;
 pub(crate) struct ProcessOptions {
     /// Where the continuous backup is kept.
     pub(crate) backup: Option<Location>,
-    /// Whether a new cluster waits for a backup location that does not exist.
-    pub(crate) backup_must_exist: bool,
     pub(crate) encryption: Option<EncryptionSettings>,
     /// The digest of the admin token in the data directory, which no file can set.
     pub(crate) local_admin: Option<[u8; 32]>,
     /// How long clients of a starting gateway wait for its policy, instead of getting 503.
     pub(crate) startup_wait: Duration,
-    /// How long the node waits before it first reads its backup location.
-    pub(crate) backup_delay: Duration,
     /// The address of `--advertise`.
     pub(crate) advertised: Option<Address>,
     pub(crate) network: NetworkOptions,
@@ -45,14 +41,12 @@ impl ProcessOptions {
     pub(crate) fn read(root: &Section<'_>) -> Option<Self> {
         let encryption = EncryptionSettings::read(root);
         let webhook = webhook::read(root);
-        let (backup, must_exist) = backup(root).unzip();
+        let backup = backup(root);
         Some(Self {
             backup,
-            backup_must_exist: must_exist.unwrap_or_default(),
             encryption,
             local_admin: None,
             startup_wait: Duration::ZERO,
-            backup_delay: Duration::ZERO,
             advertised: None,
             network: NetworkOptions::read(root),
             gateway: GatewayOptions::default(),
@@ -63,14 +57,18 @@ impl ProcessOptions {
     }
 }
 
-/// The location and `must_exist`. Returns `None` without the table, or after an error.
-fn backup(root: &Section<'_>) -> Option<(Location, bool)> {
+/// Returns `None` without the table, or after an error.
+fn backup(root: &Section<'_>) -> Option<Location> {
     let section = root.table("backup")?;
     if !root.has("node") {
         root.wrong_value("backup", "needs [node]; set it on the nodes, not on gateways");
     }
     let url = section.require("url", section.text("url"));
-    let must_exist = section.flag("must_exist");
+    if section.flag("must_exist").is_some_and(|must_exist| !must_exist.value) {
+        let message = "cannot be false, because a new cluster would then run a lost cluster's keys \
+                       while its backup is not mounted; remove it, and create the location";
+        section.wrong_value("must_exist", message);
+    }
     section.finish();
     let location = Location::parse(url?.value.as_ref());
     let location = match location.map_err(|error| section.wrong_value("url", &error)).ok()? {
@@ -79,7 +77,5 @@ fn backup(root: &Section<'_>) -> Option<(Location, bool)> {
         }
         bucket => bucket,
     };
-    // Files of earlier releases have only such locations, and may rely on starting without them.
-    let must_exist = must_exist.map_or(!location.is_s3_or_directory(), |it| it.value);
-    Some((location, must_exist))
+    Some(location)
 }

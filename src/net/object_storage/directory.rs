@@ -74,12 +74,6 @@ pub(super) async fn keep_owner(root: &Path, name: String) {
     drop(tokio::task::spawn_blocking(hand_over).await);
 }
 
-/// Whether nothing has created `root` yet. A dangling link on the way shows a missing mount.
-pub(super) fn is_absent(root: &Path) -> bool {
-    matches!(root.try_exists(), Ok(false))
-        && !root.ancestors().any(|it| it.is_symlink() && !it.exists())
-}
-
 /// Durably creates a directory.
 fn create_private(directory: &Path) -> io::Result<()> {
     let Some(parent) = directory.parent().filter(|_| !directory.is_dir()) else { return Ok(()) };

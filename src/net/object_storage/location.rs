@@ -72,11 +72,6 @@ impl Location {
             (_, None) => Ok(Self::Directory(path.into())),
         }
     }
-
-    /// Whether this is an S3 bucket or a directory.
-    pub(crate) fn is_s3_or_directory(&self) -> bool {
-        !matches!(self, Self::Bucket(bucket) if bucket.service != Service::S3)
-    }
 }
 
 impl Bucket {

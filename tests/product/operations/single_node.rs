@@ -48,6 +48,7 @@ impl Host {
         host.set("ONCEGATE_UPSTREAM", format!("http://{}", upstream.address));
         host.set("ONCEGATE_DATA_DIR", "volume");
         host.set("ONCEGATE_API_LISTEN", "127.0.0.1:0");
+        host.set("ONCEGATE_EPHEMERAL", true);
         host
     }
 
@@ -358,6 +359,25 @@ fn existing_folder_named_tilde_keeps_its_keys() {
         fs::rename(host.path("volume"), host.path("~/oncegate")).unwrap();
         let node = host.deploy("--data-dir ~/oncegate").await;
         assert!(Order::new("k").deliver(node.gateway).await.is_replay());
+    });
+}
+
+#[test]
+fn node_founds_no_cluster_that_the_next_deploy_would_lose() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let mut host = Host::new(&upstream);
+        let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+        host.set("ONCEGATE_DATA_DIR", memory.path().display());
+        host.set("ONCEGATE_EPHEMERAL", false);
+        host.refuses("", "For a trial, pass --ephemeral").await;
+
+        // Once the cluster exists, refusing it would save no key.
+        for options in ["--ephemeral", ""] {
+            let node = host.deploy(options).await;
+            assert_eq!(Order::new("k").deliver(node.gateway).await.status, 201);
+        }
+        assert_eq!(upstream.ledger().len(), 1);
     });
 }
 

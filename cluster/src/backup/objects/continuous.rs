@@ -3,17 +3,18 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join;
+use futures_util::future::join3;
 
 use super::location::check_for_predecessor;
 use super::shard_copy::Mode;
 use super::writer::Writer;
-use super::{ObjectStore, predecessor};
+use super::{ObjectStore, outdated, predecessor};
 use crate::backup::BackupError;
 use crate::client::Client;
 use crate::clock;
 use crate::control::queries::{Answer, BackupAnswer, Query};
 use crate::control::report::BackupStatus;
+use crate::control::status::Predecessor;
 use crate::features::LEADER_QUERIES;
 use crate::meta::Hold;
 use crate::runtime::metric_names::{BACKUP_BYTES, BACKUP_FAILURES, BACKUP_LAG, BACKUP_STOPPED};
@@ -27,6 +28,9 @@ const SWEEP_BYTES: u64 = 64 << 20;
 /// How long a restored cluster leaves the store alone. If the cluster that was backed up still
 /// runs, it notices the restore within a round and commits again, and so keeps its location.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(6);
+
+/// How long the other nodes of a running cluster take to dial a node that has come back.
+const REDIAL_WAIT: Duration = Duration::from_secs(3);
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -59,7 +63,7 @@ impl Client {
 /// metadata. Every node should run it, and [track changes](crate::NodeOptions::tracks_changes).
 ///
 /// It only reads from the shards, so a slow or unreachable store delays nothing else, except the
-/// start of a [new cluster](crate::NodeOptions::checks_backup).
+/// [start](crate::NodeOptions::checks_backup) of a new cluster, and that of a node by a second.
 pub async fn run_continuously(
     client: &Client,
     cluster: &str,
@@ -68,14 +72,18 @@ pub async fn run_continuously(
     let (location, started_at) = (store.to_string(), client.time());
     let mut status = BackupStatus { location, started_at, ..BackupStatus::default() };
     let (published, mut writer) = (&client.control().queries.backup, None);
+    let may_have_had_peers = client.control().status.predecessor() == Predecessor::Suspected;
     let work = async {
         *published.lock().expect("no holder panics") = Some(status.clone());
         // A new cluster waits for this node's check, which must not wait for the next round.
         drop(client.meta().wait_for(|metadata| metadata.version > 0).await);
-        let first_round = clock::now();
+        if may_have_had_peers && matches!(client.hold(), Some(Hold::Unchecked(_))) {
+            // An empty location does not prove a first start: it may have been lost too.
+            tokio::time::sleep(REDIAL_WAIT).await;
+        }
         loop {
             let next_round = clock::now() + ROUND;
-            if let Err(error) = check_for_predecessor(client, store, first_round).await {
+            if let Err(error) = check_for_predecessor(client, store).await {
                 note_result(&mut status, Err(error));
             } else if client.leads_metadata() {
                 let result = lead(client, cluster, store, &mut writer, &mut status).await;
@@ -103,9 +111,10 @@ pub async fn run_continuously(
             tokio::time::sleep(ROUND / 4).await;
         }
     };
+    let watch = predecessor::watch(client, store);
     tokio::select! {
         never = work => never,
-        (never, ()) = join(report, predecessor::watch(client, store)) => never,
+        (never, (), ()) = join3(report, watch, outdated::look_at_start(client, store)) => never,
     }
 }
 

@@ -13,14 +13,14 @@ use futures_util::{StreamExt, stream};
 
 use super::index::{Index, ShardLog};
 use super::location::METADATA_TIMEOUT;
-use super::shard_copy::{CONCURRENT_SHARDS, read_changes};
-use super::{ObjectStore, store_unusable};
+use super::shard_copy::{CONCURRENT_SHARDS, Mode, read_changes};
+use super::{ObjectStore, outdated, store_unusable};
 use crate::backup::{BackupError, of};
 use crate::client::Client;
 use crate::clock;
 use crate::error::SubmitError;
 use crate::features::RELEASE_0_11;
-use crate::meta::{MetaCommand, MetaState};
+use crate::meta::{Evidence, MetaCommand, MetaState};
 use crate::raft::ShardState;
 use crate::runtime::random;
 use crate::types::ShardId;
@@ -33,6 +33,7 @@ const LACKS_KEYS: &str = "has keys that this cluster lacks, so these nodes or ot
 pub(super) struct History<'a> {
     client: &'a Client,
     store: &'a dyn ObjectStore,
+    mode: Mode,
     /// [`Index::backup_id`] of the stored index.
     pub(super) backup_id: u64,
     /// Whether the shards can prove cursors, and the metadata can store a refusal.
@@ -48,11 +49,13 @@ impl<'a> History<'a> {
     pub(super) fn new(
         client: &'a Client,
         store: &'a dyn ObjectStore,
+        mode: Mode,
         stored: Option<&Index>,
     ) -> Self {
         Self {
             client,
             store,
+            mode,
             backup_id: stored.map_or_else(random::draw, Index::backup_id),
             has_proofs: false,
             is_compared: false,
@@ -125,7 +128,13 @@ impl<'a> History<'a> {
         Err(self.stopped())
     }
 
+    /// Only the location that the nodes are configured with holds the cluster.
     async fn store_refusal(&self) -> Result<(), SubmitError> {
+        if self.mode == Mode::Continuous
+            && outdated::hold(self.client, Evidence::LaterGrants, self.backup_id).await?
+        {
+            return Ok(());
+        }
         let until = clock::now() + METADATA_TIMEOUT;
         let stored = self.client.extend(0, MetaCommand::StopBackup(self.backup_id), until).await?;
         self.client.await_version(stored.map_err(|_| SubmitError::Lost)?, until).await

@@ -1,14 +1,14 @@
 //! Decides whether a cluster may write to a location, and whether a new cluster may grant claims.
 
 use std::io::ErrorKind;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::index::Index;
 use super::{ObjectStore, store_failed, store_unusable};
 use crate::backup::manifest::FILE;
-use crate::backup::origin::Origin;
+use crate::backup::origin::{Origin, hex};
 use crate::backup::{BackupError, of};
 use crate::client::Client;
 use crate::clock;
@@ -18,8 +18,8 @@ use crate::types::ShardId;
 
 pub(super) const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a new cluster waits for a location that does not exist, in case it is being mounted.
-const MOUNT_WAIT: Duration = Duration::from_secs(5);
+/// The object that names the cluster which has reserved an empty location.
+const OWNER: &str = "owner";
 
 /// Checks that the store accepts writes, and refuses to create an object twice. Otherwise two
 /// writers could both commit, and two restores could share an epoch.
@@ -39,29 +39,38 @@ pub(in crate::backup) async fn probe(store: &dyn ObjectStore) -> Result<(), Back
     if is_refused { Ok(()) } else { Err(store_unusable(store, why)) }
 }
 
-/// Tells a new cluster that waits for this node whether `store` has a backup. Any backup is another
-/// cluster's, because a held cluster writes none.
+/// Tells a new cluster that waits for this node whether `store` is another cluster's. Any backup
+/// is, because a held cluster writes none.
 pub(super) async fn check_for_predecessor(
     client: &Client,
     store: &dyn ObjectStore,
-    first_check: Instant,
 ) -> Result<(), BackupError> {
     let node = client.router().own();
     if !matches!(client.hold(), Some(Hold::Unchecked(nodes)) if nodes.contains(&node)) {
         return Ok(());
     }
-    let has_backup = match Index::newest(store).await {
-        Err(_) if clock::now() >= first_check + MOUNT_WAIT && store.is_absent().await => {
-            tracing::warn!(location = %store, "the backup location does not exist; starting empty");
-            false
-        }
-        newest => newest?.is_some() || is_backup_directory(store).await?,
-    };
     // The location may be empty because it was lost together with this node's disk.
-    let has_backup = has_backup || client.control().status.former_peer().is_some();
+    let has_backup = Index::newest(store).await?.is_some()
+        || is_backup_directory(store).await?
+        || client.control().status.former_peer().is_some()
+        || !reserve(client, store).await?;
     let change = HoldChange::Checked { node, has_backup };
     let changed = client.change_hold(change, clock::now() + METADATA_TIMEOUT).await;
     changed.map(drop).map_err(of(ShardId::META))
+}
+
+/// Returns whether the empty location is this cluster's. Clusters that start together all find it
+/// empty, but only one of them can create the object.
+async fn reserve(client: &Client, store: &dyn ObjectStore) -> Result<bool, BackupError> {
+    let id = client.control().backup.cluster_id(clock::now() + METADATA_TIMEOUT).await;
+    let own = Bytes::from(hex(id.map_err(of(ShardId::META))?));
+    probe(store).await?;
+    match store.put(OWNER.to_owned(), own.clone(), true).await {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            Ok(store.get(OWNER.to_owned()).await.map_err(store_failed("read", store))? == own)
+        }
+        written => written.map(|()| true).map_err(store_failed("write", store)),
+    }
 }
 
 pub(super) async fn is_backup_directory(store: &dyn ObjectStore) -> Result<bool, BackupError> {
@@ -87,7 +96,9 @@ pub(super) async fn obstacle_to_takeover(
                  ends; use an empty location to back up now",
             ))
         }
-        _ if client.hold().is_none() => Ok(Some("use an empty location")),
+        _ if !client.control().status.awaits_restore() && !client.is_drill() => {
+            Ok(Some("use an empty location"))
+        }
         _ => Ok(Some("restore it first")),
     }
 }

@@ -12,6 +12,7 @@ use super::history::History;
 use super::index::{Index, Part, ShardLog};
 use super::journal::Tails;
 use super::location::{METADATA_TIMEOUT, is_backup_directory, obstacle_to_takeover, probe};
+use super::outdated::hold_if_replaced;
 use super::shard_copy::{CONCURRENT_SHARDS, Mode, PART_BYTES, Round, ShardCopy};
 use super::{ObjectStore, store_failed, store_unusable};
 use crate::backup::manifest::Manifest;
@@ -131,6 +132,9 @@ impl<'a> Writer<'a> {
         let cleanup = Cleanup::new(store, mode, &index);
         let is_ours = metadata.origin.is_some_and(|it| it.cluster == id);
         if number > 0 && !is_ours {
+            if mode == Mode::Continuous {
+                hold_if_replaced(client, id, &index, &metadata).await?;
+            }
             if let Some(remedy) = obstacle_to_takeover(client, origin, &index).await? {
                 let name = &metadata.cluster;
                 let why = format!("holds a backup of another cluster named {name:?}; {remedy}");
@@ -139,11 +143,13 @@ impl<'a> Writer<'a> {
             index =
                 Index { restored: index.restored, searched: index.searched, ..Index::default() };
         }
-        if let Some(reason) = client.hold_reason() {
+        let history = History::new(client, store, mode, is_ours.then_some(&index));
+        // A writer of a stopped backup says so in every round.
+        let is_stopped = history.is_stopped_in(&client.router().meta_state());
+        if let Some(reason) = client.hold_reason().filter(|_| !is_stopped) {
             return Err(store_unusable(store, format!("nothing was written: {reason}")));
         }
         probe(store).await?;
-        let history = History::new(client, store, is_ours.then_some(&index));
         let mut writer = Self {
             client,
             store,

@@ -128,7 +128,8 @@ impl Host {
         self.allows_log_reversion = true;
     }
 
-    /// Lets later processes keep the change log that a continuous backup reads.
+    /// Lets later processes keep the change log that a continuous backup reads, and wait for that
+    /// backup's look at its location.
     pub fn track_changes(&mut self) {
         self.tracks_changes = true;
     }
@@ -370,7 +371,7 @@ impl Site {
             resources,
             config,
             addresses,
-            FoundingOptions::default(),
+            FoundingOptions { checks_backup: self.tracks_changes, ..FoundingOptions::default() },
             |_, _, guard, service| Ok(Arc::new(network.0.join_at(name, id, guard, service))),
         )
         .await

@@ -2,6 +2,7 @@
 //!
 //! After every step, a restore must replay each key that the cluster holds and that was completed
 //! before `known_until`. At the end, the backup must catch up, unless a rollback has lost grants.
+//! Only such a rollback may hold the cluster, and it must if the backup shows that at the start.
 
 use std::time::Duration;
 
@@ -83,6 +84,8 @@ impl Schedule {
         assert_eq!(self.stage.keys_hidden_by_backup().await, 0, "a restore would run keys again");
         let status = self.stage.status(0).await;
         assert!(self.has_lost_grants || !status.is_stopped, "{status:?}");
+        let was_held = self.stage.was_held.get() || self.stage.is_outdated().await;
+        assert!(self.has_lost_grants || !was_held, "a healthy cluster was held");
     }
 
     async fn pay(&mut self) {
@@ -96,14 +99,21 @@ impl Schedule {
             return;
         };
         println!("rollback over {} batches", self.batches - batches);
-        self.has_lost_grants |= batches < self.batches;
+        let is_first_loss = !self.has_lost_grants && batches < self.batches;
+        self.has_lost_grants |= is_first_loss;
         // Their disks may have the lost keys, and they would then be the more complete cluster.
         self.former_hosts.clear();
 
         // While the location is down, the new history can overtake the backup unseen.
         let overtakes = self.random.random_ratio(1, 3);
         self.stage.location.set_down(overtakes);
+        let backed_up = self.stage.restorable().await.completed;
+        let paid = self.stage.paid.borrow().clone();
         self.stage.roll_back(snapshot).await;
+        let lost = &paid[self.stage.paid.borrow().len().min(paid.len())..];
+        if is_first_loss && !overtakes && lost.iter().any(|it| backed_up.contains(&it.name)) {
+            assert!(self.stage.is_outdated().await, "a lost key could run again");
+        }
         if overtakes {
             self.pay().await;
             self.pay().await;

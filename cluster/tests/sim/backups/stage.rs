@@ -31,6 +31,8 @@ pub(super) struct Stage {
     pub(super) location: Location,
     /// The completed keys that the cluster holds.
     pub(super) paid: RefCell<Vec<Payment>>,
+    /// Whether a payment has found the cluster held.
+    pub(super) was_held: Cell<bool>,
     keys: Cell<u64>,
 }
 
@@ -66,6 +68,10 @@ async fn boot(host: &mut Host, location: Location) {
     machine.spawn(async move { run_continuously(&client, "simulated", &location).await });
 }
 
+fn is_outdated(client: &Client) -> bool {
+    client.hold_reason().is_some_and(|reason| reason.contains("accept-lost-keys"))
+}
+
 pub(super) async fn status_of(machine: &Machine, client: Client) -> BackupStatus {
     let status = machine.spawn(async move { client.backup_status().await });
     status.await.ok().flatten().unwrap_or_default()
@@ -89,6 +95,7 @@ impl Stage {
             world,
             location: Location::default(),
             paid: RefCell::default(),
+            was_held: Cell::default(),
             keys: Cell::default(),
         };
         stage.start_all().await;
@@ -105,7 +112,7 @@ impl Stage {
         self.world.host(node).lock().await.kill();
     }
 
-    /// Starts the nodes that are down, and waits until all are ready.
+    /// Starts the nodes that are down, and waits until all are ready or outdated.
     pub(super) async fn start_all(&self) {
         for node in 0..FIRST {
             let mut host = self.world.host(node).lock().await;
@@ -117,7 +124,7 @@ impl Stage {
         let began = Instant::now();
         for node in 0..FIRST {
             let client = self.process(node).await.unwrap().1;
-            while client.readiness() != Readiness::Ready {
+            while client.readiness() != Readiness::Ready && !is_outdated(&client) {
                 assert!(began.elapsed() < TIMEOUT, "node {node}: {:?}", client.readiness());
                 sleep(POLL).await;
             }
@@ -131,7 +138,28 @@ impl Stage {
         self.start_all().await;
     }
 
-    /// Completes new keys. A key whose attempt meets a fault may stay unfinished.
+    /// Whether a running node knows that the cluster is held for its lost keys.
+    pub(super) async fn is_outdated(&self) -> bool {
+        let mut is_held = false;
+        for node in 0..FIRST {
+            is_held |= self.process(node).await.is_some_and(|(_, client)| is_outdated(&client));
+        }
+        is_held
+    }
+
+    /// Whether any shard grants a new key now.
+    pub(super) async fn grants_a_key(&self) -> bool {
+        let mut has_paid = false;
+        for number in 0..12 {
+            let (machine, client) = self.process(number % FIRST).await.unwrap();
+            let name = Name { tenant: "acme", key: format!("probe-{number}") };
+            has_paid |= machine.spawn(complete(client, name)).await.unwrap().is_some();
+        }
+        has_paid
+    }
+
+    /// Completes new keys. A key whose attempt meets a fault may stay unfinished. If the cluster
+    /// is outdated, an operator accepts its loss.
     pub(super) async fn pay(&self, count: usize) {
         let goal = self.paid.borrow().len() + count;
         let began = Instant::now();
@@ -142,6 +170,14 @@ impl Stage {
             let Some((machine, client)) = self.process(number as usize % FIRST).await else {
                 continue;
             };
+            if is_outdated(&client) {
+                let client = client.clone();
+                let accept = async move {
+                    client.accept_lost_keys(gateway::now() + Duration::from_secs(2)).await
+                };
+                self.was_held.set(true);
+                drop(machine.spawn(accept).await);
+            }
             match machine.spawn(complete(client, name)).await {
                 Ok(Some(payment)) => self.paid.borrow_mut().push(payment),
                 _ => sleep(POLL).await,

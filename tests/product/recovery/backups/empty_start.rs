@@ -1,13 +1,15 @@
 //! A new cluster executes nothing while its backup location may hold its predecessor's keys.
 
 use std::fs;
+use std::time::Duration;
 
 use futures_util::future::join_all;
+use http::Method;
 
 use super::continuous::{backed_up, fails_with, prepare, restart};
 use super::{await_readiness, recreate, succeed};
 use crate::support::cluster::{Cluster, Setup};
-use crate::support::http::Order;
+use crate::support::http::{Order, send};
 use crate::support::policy::{admin, policy};
 use crate::support::upstream::Upstream;
 use crate::support::{run, until};
@@ -49,12 +51,13 @@ fn no_node_grants_before_the_restore_even_if_only_one_knows_the_location() {
         let mut new = Setup::new(rules(), upstream.address).prepare();
         let file = new.folder.path().join("3.toml");
         fs::write(&file, fs::read_to_string(&file).unwrap() + "[backup]\nurl = 'mount'\n").unwrap();
-        std::os::unix::fs::symlink("volume", new.folder.path().join("mount")).unwrap();
         (0..3).for_each(|node| new.start(node, &[]));
         assert_refused(&new, &orders).await;
         await_readiness(&new, 0, &["node 3 has not yet seen"]).await;
+        tokio::time::sleep(Duration::from_secs(8)).await;
+        assert_refused(&new, &orders).await;
 
-        fs::rename(old.folder.path().join("backup"), new.folder.path().join("volume")).unwrap();
+        fs::rename(old.folder.path().join("backup"), new.folder.path().join("mount")).unwrap();
         await_readiness(&new, 0, &["restore it first"]).await;
         let status = format!("cluster status --api {}", new.api(0));
         until("the status shows the hold", || async {
@@ -71,6 +74,30 @@ fn no_node_grants_before_the_restore_even_if_only_one_knows_the_location() {
             assert!(order.deliver(new.gateway(node)).await.is_replay());
         }
         assert_eq!(upstream.ledger().len(), orders.len());
+    });
+}
+
+#[test]
+fn only_one_of_three_clusters_that_start_together_executes_a_key() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let shared = tempfile::tempdir().unwrap();
+        let location = shared.path().to_str().unwrap();
+        let mut clusters = [(); 3].map(|()| prepare(rules(), &upstream, location, ""));
+        clusters.iter_mut().for_each(|cluster| cluster.start(0, &[]));
+
+        let order = Order::new("k");
+        let statuses = join_all(clusters.iter().map(async |cluster| {
+            until("the cluster has seen its location", || async {
+                let ready = send(cluster.api(0), Method::GET, "/readyz", &[], "").await;
+                ready.is_ok_and(|it| it.status == 200 || it.text().contains("another cluster"))
+            })
+            .await;
+            order.post(cluster.gateway(0)).await.status.as_u16()
+        }));
+        let mut statuses = statuses.await;
+        statuses.sort_unstable();
+        assert_eq!(statuses, [201, 503, 503]);
     });
 }
 

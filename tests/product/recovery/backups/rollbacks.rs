@@ -7,7 +7,7 @@ use std::process::Command;
 use http::Method;
 
 use super::continuous::{backed_up, fails_with, prepare, restart, status};
-use super::{fail, recreate, succeed};
+use super::{await_readiness, fail, recreate, succeed};
 use crate::support::cluster::Cluster;
 use crate::support::http::{Order, send};
 use crate::support::policy::{admin, policy};
@@ -49,6 +49,23 @@ impl Scenario {
         fs::rename(self.path("snapshot"), self.path("data/1")).unwrap();
     }
 
+    /// Starts the node, and retries `key` from the first moment at which it listens.
+    async fn assert_held(&mut self, key: &str) {
+        self.cluster.start(0, &[]);
+        until("the key is refused", || async {
+            let retry = Order::new(key).try_post(self.cluster.gateway(0)).await;
+            retry.is_ok_and(|response| response.text().contains("has lost keys"))
+        })
+        .await;
+        await_readiness(&self.cluster, 0, &["accept-lost-keys"]).await;
+        assert_eq!(self.upstream.executions(key), 1);
+    }
+
+    async fn accept_lost_keys(&self) {
+        let accept = "cluster accept-lost-keys --config 1.toml --reason imported";
+        assert!(self.cluster.cli(accept).await.unwrap().contains("now executes"));
+    }
+
     async fn pay(&self, prefix: &str, count: usize) {
         for number in 0..count {
             let order = Order::new(&format!("{prefix}-{number}"));
@@ -83,8 +100,19 @@ fn backup_with_lost_keys_stops_for_good_and_a_new_location_has_the_later_keys() 
         scenario.pay("lost", 30).await;
         backed_up(&scenario.cluster).await;
         scenario.roll_back();
-        restart(&mut scenario.cluster).await;
+        scenario.assert_held("lost-0").await;
         fails_with(&scenario.cluster, LACKS_KEYS).await;
+
+        let start_empty =
+            scenario.cluster.cli("cluster start-empty --config 1.toml --reason r").await;
+        assert!(start_empty.unwrap_err().contains("accept-lost-keys"));
+        let line = r#"{"tenant":"a","operation":"POST /orders","key":"lost-0","any_request":true,
+            "response":{"status":201}}"#;
+        fs::write(scenario.path("lost.ndjson"), line.replace('\n', "")).unwrap();
+        let import = format!("records import lost.ndjson --api {}", scenario.cluster.api(0));
+        scenario.cluster.cli(&import).await.unwrap();
+        scenario.accept_lost_keys().await;
+        assert!(Order::new("lost-0").deliver(scenario.cluster.gateway(0)).await.is_replay());
 
         // Every shard overtakes the backup, and the next writer knows only what was stored.
         scenario.pay("later", 90).await;
@@ -148,8 +176,38 @@ fn backup_stops_if_the_lost_keys_are_in_shards_that_the_snapshot_lacks() {
         backed_up(cluster).await;
 
         scenario.roll_back();
-        restart(&mut scenario.cluster).await;
+        scenario.assert_held("lost-0").await;
         fails_with(&scenario.cluster, "the backup has stopped").await;
         assert_eq!(succeed(&scenario.cluster, "restore backup --check").await["records"], 5);
+    });
+}
+
+#[test]
+fn lost_node_that_boots_after_its_restore_executes_nothing() {
+    run(async {
+        let mut scenario = Scenario::start().await;
+        scenario.pay("before", 1).await;
+        backed_up(&scenario.cluster).await;
+        scenario.cluster.kill(0);
+        fs::remove_dir_all(scenario.path("snapshot")).unwrap();
+        let paths = [scenario.path("data/1"), scenario.path("snapshot")];
+        assert!(Command::new("cp").arg("-a").args(paths).status().unwrap().success());
+
+        scenario.assert_restore_replays("backup", "before", 1).await;
+        let end = format!("cluster end-quarantine --reason r --api {}", scenario.cluster.api(0));
+        scenario.cluster.cli(&format!("{end} --force")).await.unwrap();
+        scenario.pay("after", 1).await;
+        backed_up(&scenario.cluster).await;
+
+        scenario.roll_back();
+        scenario.assert_held("after-0").await;
+        assert!(Order::new("before-0").deliver(scenario.cluster.gateway(0)).await.is_replay());
+        let traffic = send(scenario.cluster.api(0), Method::GET, "/readyz/traffic", &[], "").await;
+        assert_eq!(traffic.unwrap().status, 503);
+
+        scenario.accept_lost_keys().await;
+        restart(&mut scenario.cluster).await;
+        fails_with(&scenario.cluster, "another cluster").await;
+        scenario.pay("accepted", 1).await;
     });
 }
