@@ -31,10 +31,10 @@ const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// The [`NodeOptions`](crate::NodeOptions) that become metadata.
 #[derive(Default)]
 pub(crate) struct FoundingOptions {
-    pub(super) zones: Zones,
-    pub(super) confined_homes: BTreeSet<String>,
-    pub(super) checks_backup: bool,
-    pub(super) advertised: Option<Address>,
+    pub(crate) zones: Zones,
+    pub(crate) confined_homes: BTreeSet<String>,
+    pub(crate) checks_backup: bool,
+    pub(crate) advertised: Option<Address>,
 }
 
 pub(super) async fn run(inner: Arc<Inner>) {
