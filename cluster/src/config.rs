@@ -123,8 +123,8 @@ impl PeerTls {
         Self { newest: Arc::new(newest), allows_plaintext: false }
     }
 
-    /// Sets whether to communicate with peers that have no TLS, so that it can be enabled one
-    /// process at a time. While this is set, an active attacker can force plaintext.
+    /// Sets whether to communicate with peers that have no certificate, so that certificates can
+    /// be enabled one process at a time. While this is set, the secret alone admits a peer.
     #[must_use]
     pub fn allow_plaintext(self, allows_plaintext: bool) -> Self {
         Self { allows_plaintext, ..self }

@@ -113,6 +113,9 @@ pub const PINNED_JOURNALS: u16 = 19;
 /// Adds the hold of a cluster that its own backup shows to be outdated.
 pub const OUTDATED_CLUSTERS: u16 = 19;
 
+/// Processes without peer certificates encrypt their connections, and refuse plaintext.
+pub(crate) const ENCRYPTED_PEERS: u16 = 19;
+
 /// The newest version that this release supports. It is also its wire version.
 pub const SUPPORTED: u16 = PINNED_JOURNALS;
 

@@ -13,6 +13,7 @@
 //! - **One process for each node.** A second one is rejected; see [`processes`].
 
 mod accept;
+mod anonymous;
 mod channel;
 mod congestion;
 mod connect;

@@ -58,9 +58,11 @@ pub(crate) const BACKUP_STOPPED: &str = "oncegate_backup_stopped";
 pub(crate) const BACKUP_FAILURES: &str = "oncegate_backup_failures_total";
 
 /// The values of the `what` label of [`STRANGERS`].
-const STRANGER_CAUSES: [&str; 9] = [
+const STRANGER_CAUSES: [&str; 11] = [
+    "certificate expected",
     "message too long for a handshake",
     "message without a seal",
+    "needless plaintext",
     "no TLS",
     "no hello",
     "no opening",

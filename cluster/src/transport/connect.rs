@@ -10,11 +10,10 @@ use socket2::SockRef;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
-use super::connection::Connection;
+use super::connection::{Connection, Protection};
 use super::handshake::HandshakeError;
 use super::tcp::Local;
 use super::{Lane, PeerHello};
-use crate::config::PeerTls;
 use crate::types::NodeId;
 use crate::types::address::Address;
 
@@ -131,23 +130,21 @@ async fn open(addr: SocketAddr, options: Options) -> Result<TcpStream, Handshake
 }
 
 impl Target<'_> {
-    /// Performs the handshakes. A peer that lacks TLS or the offered secret closes the connection,
-    /// so each fallback opens a new one.
+    /// Performs the handshakes. A peer that lacks the offered protection or secret closes the
+    /// connection, so each fallback opens a new one.
     async fn authenticate(
         &self,
         mut stream: TcpStream,
         local: &Local,
     ) -> Result<Connected, HandshakeError> {
         let Local { identity, guard, service, .. } = local;
-        let (mut tls, mut secret) = (local.tls.as_ref(), 0);
+        let mut protection =
+            local.tls.as_ref().map_or(Protection::Anonymous, Protection::Certificates);
+        let mut secret = 0;
         loop {
-            match Connection::dialed(stream, self.address, tls).await {
-                // `InvalidData` means that the peer does use TLS, and that a certificate is wrong.
-                Err(HandshakeError::Tls(error))
-                    if tls.is_some_and(PeerTls::allows_plaintext)
-                        && error.kind() != io::ErrorKind::InvalidData =>
-                {
-                    tls = None;
+            match Connection::dialed(stream, self.address, protection).await {
+                Err(HandshakeError::Tls(error)) => {
+                    protection = protection.fallback(&error).ok_or(HandshakeError::Tls(error))?;
                 }
                 Err(error) => return Err(error),
                 Ok(mut connection) => {

@@ -3,6 +3,9 @@
 //! TLS provides confidentiality and integrity. The [`handshake`](super::handshake) still
 //! authenticates the peers, and its proof is bound to the TLS session, so a man in the middle with
 //! a misissued certificate cannot relay it.
+//!
+//! A process without certificates uses [`anonymous`] TLS. Plaintext remains only for earlier
+//! releases, which must reach the handshake to be upgraded or fenced.
 
 use std::io;
 use std::net::IpAddr;
@@ -15,8 +18,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::rustls::ConnectionCommon;
-use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_rustls::rustls::server::Acceptor;
+use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 
+use super::anonymous;
 use super::handshake::HandshakeError;
 use super::processes::{Seat, SuspectId};
 use crate::config::PeerTls;
@@ -41,6 +46,11 @@ pub(super) trait Session {
         None
     }
 
+    /// Whether others on the network can read it.
+    fn is_exposed(&self) -> bool {
+        false
+    }
+
     /// The peer's IP address.
     fn source(&self) -> Option<IpAddr> {
         None
@@ -48,6 +58,29 @@ pub(super) trait Session {
 
     /// Keeps the seat of the accepted peer for as long as the stream is open.
     fn occupy(&mut self, _seat: Seat) {}
+}
+
+/// How a dialer protects a connection, from the strongest to the weakest.
+#[derive(Clone, Copy)]
+pub(super) enum Protection<'a> {
+    Certificates(&'a PeerTls),
+    Anonymous,
+    Plaintext,
+}
+
+impl Protection<'_> {
+    /// What to try after the TLS handshake has failed with `error`.
+    pub(super) fn fallback(self, error: &io::Error) -> Option<Self> {
+        match self {
+            // `InvalidData` means that the peer has certificates too, and that one is wrong.
+            Self::Certificates(tls) => {
+                let is_wrong = error.kind() == io::ErrorKind::InvalidData;
+                (tls.allows_plaintext() && !is_wrong).then_some(Self::Anonymous)
+            }
+            Self::Anonymous => Some(Self::Plaintext),
+            Self::Plaintext => None,
+        }
+    }
 }
 
 /// A connection to a peer. Clones share it, so that its reader, its writer and its tuner can use it
@@ -73,27 +106,41 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
 }
 
 impl Connection {
-    /// Wraps an outbound stream, with TLS if configured. The peer's certificate must be valid for
-    /// the host name or IP address in `address`.
+    /// Wraps an outbound stream. With certificates, the peer's must be valid for the host name or
+    /// IP address in `address`.
     ///
     /// # Errors
     /// If the TLS handshake fails or times out.
     pub(super) async fn dialed(
         stream: TcpStream,
         address: &Address,
-        tls: Option<&PeerTls>,
+        protection: Protection<'_>,
     ) -> Result<Self, HandshakeError> {
-        let Some(tls) = tls else { return Ok(Self::in_clear(stream)) };
-        let name = address.server_name().ok_or_else(|| io::Error::other("invalid host name"))?;
-        let connector = TlsConnector::from(tls.certificates().client);
-        let shaken = timeout(TLS_TIMEOUT, connector.connect(name, stream));
+        let (config, name) = match protection {
+            Protection::Certificates(tls) => {
+                let invalid = || io::Error::other("invalid host name");
+                (tls.certificates().client, address.server_name().ok_or_else(invalid)?)
+            }
+            Protection::Anonymous => {
+                (anonymous::CERTIFICATES.client.clone(), stream.peer_addr()?.ip().into())
+            }
+            Protection::Plaintext => return Ok(Self::in_clear(stream)),
+        };
+        let shaken = timeout(TLS_TIMEOUT, TlsConnector::from(config).connect(name, stream));
         let stream =
             shaken.await.map_err(|_| HandshakeError::TimedOut)?.map_err(HandshakeError::Tls)?;
-        let session = session(stream.get_ref().1)?;
+
+        // In TLS 1.3, a dialer would learn only later that its missing certificate is rejected.
+        let tls = stream.get_ref().1;
+        if matches!(protection, Protection::Anonymous) && tls.alpn_protocol().is_none() {
+            return Err(HandshakeError::Tls(io::Error::other("the peer requires a certificate")));
+        }
+        let session = session(tls)?;
         Ok(Self::new(TlsStream::from(stream), Some(session)))
     }
 
-    /// Wraps an inbound stream, with TLS if configured. The peer's certificate may have any name.
+    /// Wraps an inbound stream in what its dialer has chosen, if `tls` allows that. The peer's
+    /// certificate may have any name.
     ///
     /// # Errors
     /// If the TLS handshake fails or times out.
@@ -101,19 +148,33 @@ impl Connection {
         stream: TcpStream,
         tls: Option<&PeerTls>,
     ) -> Result<Self, HandshakeError> {
-        let Some(tls) = tls else { return Ok(Self::in_clear(stream)) };
-        if tls.allows_plaintext() {
+        let shaken = timeout(TLS_TIMEOUT, Self::negotiate(stream, tls));
+        shaken.await.map_err(|_| HandshakeError::TimedOut)?
+    }
+
+    async fn negotiate(stream: TcpStream, tls: Option<&PeerTls>) -> Result<Self, HandshakeError> {
+        let needs_certificate = tls.is_some_and(|tls| !tls.allows_plaintext());
+        if !needs_certificate {
             let mut first = [0];
-            let peeked = timeout(TLS_TIMEOUT, stream.peek(&mut first)).await;
-            peeked.map_err(|_| HandshakeError::TimedOut)??;
+            stream.peek(&mut first).await?;
             if first != [TLS_HANDSHAKE_RECORD] {
                 return Ok(Self::in_clear(stream));
             }
         }
-        let acceptor = TlsAcceptor::from(tls.certificates().server);
-        let shaken = timeout(TLS_TIMEOUT, acceptor.accept(stream));
-        let stream =
-            shaken.await.map_err(|_| HandshakeError::TimedOut)?.map_err(HandshakeError::Tls)?;
+
+        let start = LazyConfigAcceptor::new(Acceptor::default(), stream);
+        let start = start.await.map_err(HandshakeError::Tls)?;
+        let is_anonymous = start
+            .client_hello()
+            .alpn()
+            .is_some_and(|mut offered| offered.any(|protocol| protocol == anonymous::PROTOCOL));
+        let config = match tls {
+            _ if is_anonymous && !needs_certificate => anonymous::CERTIFICATES.server.clone(),
+            Some(tls) => tls.certificates().server,
+            // Closing without an alert lets the dialer fall back, if it may.
+            None => return Err(HandshakeError::Stranger("certificate expected")),
+        };
+        let stream = start.into_stream(config).await.map_err(HandshakeError::Tls)?;
         let session = session(stream.get_ref().1)?;
         Ok(Self::new(TlsStream::from(stream), Some(session)))
     }
@@ -168,6 +229,10 @@ impl Session for Connection {
         self.session
     }
 
+    fn is_exposed(&self) -> bool {
+        self.session.is_none()
+    }
+
     fn source(&self) -> Option<IpAddr> {
         Some(self.with_socket(TcpStream::peer_addr).ok()?.ip().to_canonical())
     }
@@ -201,7 +266,11 @@ impl AsyncRead for Connection {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        ready!(Pin::new(&mut self.lock().stream).poll_read(cx, buf))?;
+        match ready!(Pin::new(&mut self.lock().stream).poll_read(cx, buf)) {
+            // A process that exits sends no `close_notify`. Frames show a truncation themselves.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+            result => result?,
+        }
         if let Some(seat) = self.seat.as_ref().filter(|_| buf.filled().len() > before) {
             seat.note_received();
         }

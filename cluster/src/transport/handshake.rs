@@ -45,6 +45,7 @@ use super::{Lane, PeerHello, Refusal, Service};
 use crate::clock::{ClockGuard, PingRound};
 use crate::codec;
 use crate::config::{NodeConfig, RemoteConfig};
+use crate::features::ENCRYPTED_PEERS;
 use crate::types::{ANY_SHARD_COUNT, NodeId};
 
 /// The handshake timeout. It allows for slow round trips to the most distant peer, and limits how
@@ -129,6 +130,12 @@ impl Identity {
             instance: [0; 16],
             processes: Processes::new(id, None).into(),
         }
+    }
+
+    /// Poses as the last release that had no anonymous TLS.
+    #[cfg(test)]
+    pub(super) fn of_earlier_release(self) -> Self {
+        Self { versions: Versions { newest: crate::features::RELEASE_0_12, ..SPOKEN }, ..self }
     }
 
     pub(super) fn accept_any_shard_count(&self) {
@@ -223,6 +230,13 @@ impl Identity {
     where
         S: AsyncRead + AsyncWrite + Session + Unpin,
     {
+        // Somebody may have broken the TLS attempt to force this fallback, but cannot alter a
+        // sealed hello. There is no verdict: a restart has the same effect, and a retry cures it.
+        let can_encrypt = own.versions.newest.min(theirs.versions.newest) >= ENCRYPTED_PEERS;
+        if can_encrypt && exchange.stream.is_exposed() {
+            return Err(HandshakeError::Stranger("needless plaintext"));
+        }
+
         let refused = |by_us, reason| HandshakeError::Refused(Refusal { peer, by_us, reason });
         let Admitted { hello, outdated } = match admitted {
             Ok(admitted) => admitted,

@@ -82,11 +82,13 @@ async fn start_two() -> (Node, Node) {
     (one, two)
 }
 
-/// Starts node 1 and accepts its connection on `listener`, acting as node 2.
+/// Starts node 1 and accepts its connection on `listener`, acting as node 2 of an earlier release.
 async fn start_beside(listener: &TcpListener) -> (Node, TcpStream) {
     let (own, addr) = listen();
     let peers = [(1, addr), (2, listener.local_addr().unwrap())];
     let one = Node::start(fixtures::config(1, &peers), own);
+    let attempt_with_tls = listener.accept().await.unwrap();
+    drop(attempt_with_tls);
     let (mut stream, _) = listener.accept().await.unwrap();
     let (identity, guard) = played(2, &one);
     identity.accept(&mut stream, &guard, &*MockService::new()).await.unwrap();
@@ -94,11 +96,14 @@ async fn start_beside(listener: &TcpListener) -> (Node, TcpStream) {
     (one, stream)
 }
 
-/// The identity and clock guard for a handshake with `node` as node `id`.
+/// The identity and clock guard for a plaintext handshake with `node` as node `id`.
 fn played(id: u64, node: &Node) -> (Identity, Arc<ClockGuard>) {
     let mut config = node.config.clone();
     config.id = NodeId(id);
-    (Identity::new(&config, [id as u8; 16]), guard(&SimulatedClock::new(0), id))
+    (
+        Identity::new(&config, [id as u8; 16]).of_earlier_release(),
+        guard(&SimulatedClock::new(0), id),
+    )
 }
 
 /// Opens a raw authenticated connection to `node` as node `id`.

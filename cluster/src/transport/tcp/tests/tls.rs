@@ -1,7 +1,7 @@
 //! Tests of peer TLS, including man-in-the-middle protection.
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use tokio::io::copy_bidirectional;
+use tokio::io::{AsyncReadExt, copy_bidirectional};
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
@@ -10,6 +10,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
 use crate::config::{PeerCertificates, PeerTls};
+use crate::transport::anonymous;
 
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
@@ -128,14 +129,46 @@ async fn sit_between(listener: TcpListener, target: SocketAddr, own: PeerCertifi
 #[tokio::test]
 async fn intermediary_with_a_certificate_cannot_relay_the_proof() {
     let authority = Authority::new();
+    let tls = spoken(authority.issue("127.0.0.1"));
+    assert_not_relayed(Some(tls), |between, target| {
+        sit_between(between, target, authority.issue("127.0.0.1"))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn intermediary_cannot_relay_the_proof_between_anonymous_sessions() {
+    let own = anonymous::CERTIFICATES.clone();
+    assert_not_relayed(None, |between, target| sit_between(between, target, own)).await;
+}
+
+#[tokio::test]
+async fn intermediary_cannot_force_plaintext() {
+    assert_not_relayed(None, pass_only_plaintext).await;
+}
+
+/// A proxy that closes every connection that starts with a TLS record.
+async fn pass_only_plaintext(listener: TcpListener, target: SocketAddr) {
+    loop {
+        let (mut near, _) = listener.accept().await.unwrap();
+        let Ok(first @ 56) = near.read_u8().await else { continue };
+        let mut far = TcpStream::connect(target).await.unwrap();
+        far.write_u8(first).await.unwrap();
+        tokio::spawn(async move { copy_bidirectional(&mut near, &mut far).await });
+    }
+}
+
+/// Node 2 reaches node 1 directly, whereas node 1 has to go through `proxy`.
+async fn assert_not_relayed<F: Future<Output = ()> + Send + 'static>(
+    tls: Option<PeerTls>,
+    proxy: impl FnOnce(TcpListener, SocketAddr) -> F,
+) {
     let ((first, first_addr), (second, second_addr)) = (listen(), listen());
     let between = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let seen_by_one = [(1, first_addr), (2, between.local_addr().unwrap())];
-    let thief = authority.issue("127.0.0.1");
-    let sitting = tokio::spawn(sit_between(between, second_addr, thief));
-    let one = start(1, first, &seen_by_one, Some(spoken(authority.issue("127.0.0.1"))));
-    let peers = [(1, first_addr), (2, second_addr)];
-    let two = start(2, second, &peers, Some(spoken(authority.issue("127.0.0.1"))));
+    let sitting = tokio::spawn(proxy(between, second_addr));
+    let one = start(1, first, &seen_by_one, tls.clone());
+    let two = start(2, second, &[(1, first_addr), (2, second_addr)], tls);
     two.connected_to(ONE).await;
     sleep_long().await;
     assert!(one.transport.connected().is_empty(), "the proof was passed on");
