@@ -17,7 +17,7 @@
 #   --round-trips TIMES  between the regions 1-2, 1-3, 2-3, 1-4 and so on: 80ms,120ms,200ms. scripts/link.py can then cut, slow
 #                   or narrow each link; needs Python 3.10
 #   --delay TIME    the same with one distance for all regions, one way: 40ms
-#   --policy FILE   the policy; none: a tenant `dev` with API key `dev`, an admin with the token `dev-admin`.
+#   --policy FILE   the policy; none: a tenant `dev` whose API key is in DIR/api.key.
 #                   A policy without an admin gets one, whose token is in DIR/admin.token
 #   --clocks        under clocks that scripts/clock.sh can turn; needs libfaketime
 #   --netns         in networks of their own, for scripts/partition.sh; needs root. An upstream must listen on 10.77.0.254
@@ -94,14 +94,16 @@ create_secret() { [[ -s $dir/$1 ]] || (umask 077 && od -An -N32 -tx1 /dev/urando
 create_secret cluster.secret
 if [[ -z $policy ]]; then
     policy=$dir/policy.toml
+    create_secret api.key
+    create_secret admin.token
     cat >"$policy" <<END
 [[tenant]]
 name = "dev"
-credentials = [{ name = "dev", api_key_sha256 = "$(printf %s dev | sha256sum | cut -d' ' -f1)", use = ["gateway", "claims"] }]
+credentials = [{ name = "dev", api_key_sha256 = "$(sha256sum <"$dir/api.key" | cut -d' ' -f1)", use = ["gateway", "claims"] }]
 
 [[admin]]
 name = "dev-admin"
-token_sha256 = "$(printf %s dev-admin | sha256sum | cut -d' ' -f1)"
+token_sha256 = "$(sha256sum <"$dir/admin.token" | cut -d' ' -f1)"
 role = "operator"
 END
 elif [[ ! -d $dir/data ]]; then
@@ -271,6 +273,7 @@ for ((node = 1; node <= nodes; node++)); do
     echo "$line"
 done
 [[ -z $balancer ]] || "$here/scripts/balancers.sh" "$balancer" "$dir" "$port" "$nodes" ${has_links:+linked}
+[[ ! -s $dir/api.key ]] || echo "tenant dev: the API key is in $dir/api.key"
 [[ ! -s $dir/admin.token ]] || echo "admin: the token is in $dir/admin.token"
 [[ $policy != "$dir/policy-with-admin.toml" ]] || echo "policy: from now on, edit and apply $policy; your own file lacks that admin"
 echo "logs: $dir/log"

@@ -51,6 +51,7 @@ train() { # plain|encrypted
     upstream=$!
     LLVM_PROFILE_FILE=$work/%p.profraw ONCEGATE_BIN=$binary scripts/cluster-up.sh --dir "$work/cluster" \
         --port "$port" --shards 3 --upstream "http://127.0.0.1:$port"
+    load+=(--api-key "$(<"$work/cluster/api.key")")
     bench claims --api "$api" "${load[@]}"
     bench claims --api "$api" "${load[@]}" --complete
     bench gateway --gateway "127.0.0.1:$((port + 201))" "${load[@]}"

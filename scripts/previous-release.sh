@@ -31,6 +31,8 @@ git -C "$root" ls-files -z --cached --others --exclude-standard |
 (cd "$tree" && rm -rf "${released[@]}")
 git -C "$root" archive "$release" "${released[@]}" | tar -x -C "$tree"
 
+# The release's manual has no --ephemeral, which is an upgrade step inside a container.
+export ONCEGATE_EPHEMERAL=true
 # A build of this checkout would have today's examples.
 unset SDK_BUILD
 # Under these, pytest words its failures otherwise than the exceptions expect.

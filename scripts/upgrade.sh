@@ -44,7 +44,7 @@ up() { ONCEGATE_BIN=$1 "$here/scripts/cluster-up.sh" --dir "$dir" --port "$((por
 ask() {
     for node in 1 2 3 4; do
         curl --silent --show-error --fail --dump-header - --output /dev/null "http://127.0.0.1:$((port + 300 + node))/orders/$1" \
-            -H 'Authorization: Bearer dev' -H "Idempotency-Key: $1-$node" -H 'Content-Type: application/json' -d "{\"order\":$node}" |
+            -H "Authorization: Bearer $(<"$dir/api.key")" -H "Idempotency-Key: $1-$node" -H 'Content-Type: application/json' -d "{\"order\":$node}" |
             grep -ci '^idempotent-replayed: true' || true
     done | paste -sd ' '
 }
@@ -69,11 +69,11 @@ start_gateway() {
     gateway=$!
 }
 gateway_ready() { curl --silent --fail --retry 10 --retry-delay 1 --retry-all-errors --output /dev/null "http://$(api 4)/readyz"; }
-feature_version() { ONCEGATE_TOKEN=dev-admin "$new" cluster status --api "$(api 1)" --json | jq ".feature_version.$1 // 5"; }
+feature_version() { ONCEGATE_TOKEN=$(<"$dir/admin.token") "$new" cluster status --api "$(api 1)" --json | jq ".feature_version.$1 // 5"; }
 # Prints how many distinct digests the replicas of a shard have, and how many distinct log positions.
 digests() {
     for replica in 1 2 3; do
-        curl --silent --show-error --fail -H 'Authorization: Bearer dev-admin' "http://$(api "$replica")/v1/admin/cluster/digest?shard=$1"
+        curl --silent --show-error --fail -H "Authorization: Bearer $(<"$dir/admin.token")" "http://$(api "$replica")/v1/admin/cluster/digest?shard=$1"
     done | jq --slurp --raw-output 'select(length == 3) | "\(map(.digest) | unique | length) \(map(.applied_index) | unique | length)"'
 }
 compare_replicas() {
@@ -87,7 +87,7 @@ compare_replicas() {
     fail "the replicas of shard $1 do not reach the same position"
 }
 verify() {
-    ONCEGATE_TOKEN=dev-admin "$new" cluster status --api "$(api 1)" | grep '^feature'
+    ONCEGATE_TOKEN=$(<"$dir/admin.token") "$new" cluster status --api "$(api 1)" | grep '^feature'
     [[ $(ask "step-$1") == "0 0 0 0" ]] || fail "a new request was replayed"
     for key in before $(seq -f step-%g "$1"); do
         [[ $(ask "$key") == "1 1 1 1" ]] || fail "the response to $key is not replayed"
@@ -120,7 +120,7 @@ verify 4
 
 echo "-- renaming the records of both releases"
 printf '[defaults]\nisolate = "credential"\n' | cat "$dir/policy.toml" - >"$dir/renamed.toml"
-ONCEGATE_TOKEN=dev-admin "$new" policy apply "$dir/renamed.toml" --api "$(api 1)"
+ONCEGATE_TOKEN=$(<"$dir/admin.token") "$new" policy apply "$dir/renamed.toml" --api "$(api 1)"
 verify 5
 if [[ $(feature_version active) != "$initial" ]]; then
     start_gateway "$old"

@@ -17,7 +17,7 @@ use tracing::Level;
 
 use self::log_args::LogArgs;
 use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Process, ProcessOptions};
-use crate::net::tls::{PeerFiles, PeerIdentity};
+use crate::net::tls::PeerIdentity;
 use crate::server::{ServerError, systemd};
 use crate::service::policy::document;
 use crate::telemetry::{TelemetryError, build, logs};
@@ -262,10 +262,14 @@ fn bind(addr: SocketAddr, what: &str) -> Result<TcpListener, CliError> {
 
 /// Loads the peer TLS configuration, if any.
 fn peer_tls(
-    files: Option<PeerFiles>,
+    process: &Process,
     is_node: bool,
     options: &ProcessOptions,
 ) -> Result<Option<PeerTls>, CliError> {
+    if let Some(demands) = process.peer_demands(options) {
+        demands.register();
+    }
+    let files = process.peer_tls.clone();
     let tls = files.map(|files| PeerIdentity { files, is_node }.start()).transpose();
     let tls = tls.map_err(|error| CliError::Message(format!("\"peer_tls\" {error}")))?;
     Ok(tls.map(|tls| tls.allow_plaintext(options.network.allow_plaintext)))

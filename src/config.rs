@@ -94,7 +94,7 @@ pub struct Process {
     pub api: ApiSettings,
     /// Gateway settings, if the process runs one.
     pub gateway: Option<GatewaySettings>,
-    /// TLS for peer connections; `None` for plaintext.
+    /// Certificates for peer connections; with `None`, the secret alone authenticates them.
     pub peer_tls: Option<PeerFiles>,
     /// The memory limit for buffered bodies.
     pub body_memory: ByteSize,

@@ -39,7 +39,7 @@ class Setup:
     keeps_node_gateways: bool = False  # Beside the standalone ones.
     limits: Mapping[int, Limits] = field(default_factory=dict)  # By process.
 
-    is_plain: bool = False  # Without TLS, encryption and the library that slows disks.
+    is_plain: bool = False  # Without certificates, encryption and the library that slows disks.
     skips_syncs: bool = False  # Lets many clusters share a disk, and loads that library.
     init_flags: tuple[str, ...] = ()  # Of `cluster init`.
     flags: tuple[str, ...] = ()  # Of `serve` and `gateway`.
@@ -308,6 +308,11 @@ class Cluster(Store):
         for name, value in settings.items():
             table, key = name.split(".", 1)
             tables.setdefault(table, {})[key] = value
+
+        # A backup needs the key. Otherwise a plain cluster has it only on request.
+        needs_key = "backup" in tables or "--encrypt" in self.setup.init_flags
+        if self.setup.is_plain and not needs_key:
+            tables.pop("encryption", None)
 
         if process not in self.nodes:
             del tables["node"]

@@ -46,6 +46,7 @@ cd "$staging"
 for file in cluster.secret encryption.key admin.token api.key; do
     openssl rand -hex 32 >"$file"
 done
+../../certificate.sh --new-ca
 for node in node1 node2 node3; do
     ../../certificate.sh "$node" "$node" localhost
 done

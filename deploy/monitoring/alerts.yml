@@ -288,6 +288,14 @@ groups:
           summary: "The continuous backup has stopped, and needs a new location"
           runbook_url: docs/operations/runbook.md#oncegatebackupstopped
 
+      - alert: OncegateBackupUnencrypted
+        expr: max by (namespace, job) (oncegate_backup_unencrypted) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The continuous backup holds responses in clear"
+          runbook_url: docs/operations/runbook.md#oncegatebackupunencrypted
+
       - alert: OncegateQuarantine
         expr: max by (namespace, job) (oncegate_quarantine_blocked_operations) > 0
         for: 1m
@@ -418,6 +426,14 @@ groups:
         annotations:
           summary: "A request handler panicked on {{ $labels.instance }}"
           runbook_url: docs/operations/runbook.md#oncegatepanic
+
+      - alert: OncegateCertificateRefused
+        expr: oncegate_certificate_refused > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.file }} on {{ $labels.instance }} cannot work, and a restart would load it"
+          runbook_url: docs/operations/runbook.md#oncegatecertificaterefused
 
       - alert: OncegateCertificateExpiring
         expr: oncegate_certificate_expiry_timestamp_seconds - time() < 21 * 86400

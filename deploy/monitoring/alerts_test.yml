@@ -286,6 +286,30 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: oncegate_backup_unencrypted{job="j",instance="a"}
+        values: 0x10 1x120
+      - series: oncegate_certificate_refused{job="j",instance="a",file="node.pem"}
+        values: 0x10 1x120
+    alert_rule_test:
+      - { alertname: OncegateBackupUnencrypted, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateBackupUnencrypted
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j }
+            exp_annotations:
+              summary: The continuous backup holds responses in clear
+              runbook_url: docs/operations/runbook.md#oncegatebackupunencrypted
+      - { alertname: OncegateCertificateRefused, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateCertificateRefused
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, instance: a, file: node.pem }
+            exp_annotations:
+              summary: node.pem on a cannot work, and a restart would load it
+              runbook_url: docs/operations/runbook.md#oncegatecertificaterefused
+
+  - interval: 1m
+    input_series:
       - series: oncegate_quarantine_blocked_operations{job="j",instance="a"}
         values: 0x10 1x120
     alert_rule_test:

@@ -1,5 +1,6 @@
 """Runs a provider, two replicas of the application and three oncegate nodes, all on loopback."""
 
+import hashlib
 import os
 import random
 import secrets
@@ -17,6 +18,8 @@ from provider import Provider
 
 HERE = Path(__file__).resolve().parent
 POLICY = (HERE / "policy.toml").read_text()
+# Only `oncegate dev` accepts the policy's API key "dev", so the nodes get this one in its place.
+API_KEY = secrets.token_hex()
 # A request that cannot finish gets its response sooner.
 IMPATIENT_POLICY = POLICY.replace('wait = "25s"', 'answer_within = "5s"')
 # Starts one replica. `{port}` is replaced, and the port is also in the variable PORT.
@@ -74,7 +77,7 @@ class Stack:
     def pay(
         self, reference: str, gateway: int = 0, key: str = "", **details: str
     ) -> httpx.Response:
-        headers = {"authorization": "Bearer dev", "idempotency-key": key or reference}
+        headers = {"authorization": f"Bearer {API_KEY}", "idempotency-key": key or reference}
         order = {"reference": reference, "cents": 1200, "card": "pm_card_visa"} | details
         return http.post(f"http://{self.gateways[gateway]}/payments", json=order, headers=headers)
 
@@ -110,6 +113,7 @@ class Stack:
         return replica
 
     def _nodes(self, binary: str, policy: str, upstreams: list[str]) -> Iterator[Process]:
+        policy = policy.replace(_digest("dev"), _digest(API_KEY))
         (policy_file := self._directory / "policy.toml").write_text(policy)
         for name in ("secret", "encryption.key"):
             (secret := self._directory / name).touch(0o600)
@@ -140,6 +144,10 @@ def running(
 ) -> Iterator[Stack]:
     with ExitStack() as cleanup:
         yield Stack(cleanup, binary, database, policy, command)
+
+
+def _digest(api_key: str) -> str:
+    return hashlib.sha256(api_key.encode()).hexdigest()
 
 
 def _free_ports() -> Iterator[int]:

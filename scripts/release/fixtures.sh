@@ -93,7 +93,6 @@ tenants=7000 bulk=150 files=(policy.toml exchanges.jsonl views.jsonl journals.js
 if $continuous; then
     tenants=0 bulk=0
     mkdir live
-    printf '[backup]\nurl = "live"\n' >>1.toml
 fi
 if $encrypted; then
     tenants=0 bulk=0
@@ -169,9 +168,18 @@ write_records() {
 
 "$binary" bench upstream --listen "${address[upstream]}" >/dev/null &
 upstream=$!
-"${backdated[@]}" serve --config 1.toml --policy policy.toml --log-level warn &
-node=$!
-curl --silent --fail --retry 60 --retry-delay 1 --retry-all-errors --output /dev/null "http://${address[api]}/readyz"
+start_node() {
+    "${backdated[@]}" serve --config 1.toml --policy policy.toml --log-level warn &
+    node=$!
+    curl --silent --fail --retry 60 --retry-delay 1 --retry-all-errors --output /dev/null "http://${address[api]}/readyz"
+}
+start_node
+# Only an established cluster backs up without an encryption key.
+if $continuous; then
+    kill "$node" && wait "$node"
+    printf '[backup]\nurl = "live"\n' >>1.toml
+    start_node
+fi
 
 in_backup=true
 write_records flushed

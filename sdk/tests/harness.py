@@ -95,7 +95,10 @@ class Cluster:
         """Starts the nodes that are not running."""
         for n in set(range(len(self.endpoints))) - self.nodes.keys():
             files = ["--config", self.directory / f"{n}.toml", "--policy", HERE / "policy.toml"]
-            self.nodes[n] = subprocess.Popen([os.environ["ONCEGATE_BINARY"], "serve", *files])
+            # The manual's programs have the API key "dev". Only a debug build heeds this variable.
+            env = os.environ | {"ONCEGATE_TEST_PUBLISHED_CREDENTIALS": "1"}
+            command = [os.environ["ONCEGATE_BINARY"], "serve", *files]
+            self.nodes[n] = subprocess.Popen(command, env=env)
         wait_for(self._is_ready)
 
     def _is_ready(self):

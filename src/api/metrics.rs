@@ -1,5 +1,6 @@
 //! Records API metrics and serves `GET /metrics` in the Prometheus text format.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use crate::admission::usage::{self, Holding};
 use crate::net::tls::expiry;
 use crate::service::request_log;
 use crate::telemetry::metrics::process::{
-    CERTIFICATE_EXPIRY, HELD_BY_ROUTE, HELD_BY_TENANT, RESOURCE_LIMIT, RESOURCE_USED,
+    CERTIFICATE_EXPIRY, CERTIFICATE_REFUSED, HELD_BY_ROUTE, HELD_BY_TENANT, RESOURCE_LIMIT,
+    RESOURCE_USED,
 };
 use crate::telemetry::metrics::{CATALOG, cached};
 
@@ -54,17 +56,21 @@ pub(super) async fn render(State(api): State<Arc<Api>>) -> Response {
 /// All metrics as text.
 pub(super) fn rendered(metrics: &PrometheusHandle) -> Response {
     const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
-    ([(CONTENT_TYPE, TEXT)], metrics.render() + &certificate_expiry() + &resources())
-        .into_response()
+    ([(CONTENT_TYPE, TEXT)], metrics.render() + &certificates() + &resources()).into_response()
 }
 
 /// Bypasses the recorder, which cannot drop the series of a file that is no longer used.
-fn certificate_expiry() -> String {
-    let name = CERTIFICATE_EXPIRY;
+fn certificates() -> String {
+    let expiries = expiry::of_files_in_use().into_iter().map(|(file, at)| (file, at.as_secs()));
+    let refusals = expiry::refusals().into_iter().map(|(file, is)| (file, u64::from(is)));
+    gauge_by_file(CERTIFICATE_EXPIRY, expiries) + &gauge_by_file(CERTIFICATE_REFUSED, refusals)
+}
+
+fn gauge_by_file(name: &'static str, values: impl Iterator<Item = (PathBuf, u64)>) -> String {
     let mut text = gauge_head(name);
-    for (file, expires) in expiry::of_files_in_use() {
+    for (file, value) in values {
         let file = sanitize_label_value(&file.to_string_lossy());
-        text += &format!("{name}{{file=\"{file}\"}} {}\n", expires.as_secs());
+        text += &format!("{name}{{file=\"{file}\"}} {value}\n");
     }
     text
 }

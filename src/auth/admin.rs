@@ -9,6 +9,7 @@ use protocol::Timestamp;
 pub(crate) use self::principal::{Principal, ProviderUser};
 pub(crate) use self::provider::Provider;
 pub(crate) use self::sign_in::{Authorization, TokenRequest, Tokens};
+use crate::auth::published;
 use crate::auth::tenant::{bearer, bearer_digest, unauthenticated};
 use crate::auth::token::claimed_issuer;
 use crate::config::{AdminSettings, Permission, Policy, Role};
@@ -34,6 +35,7 @@ impl Admins {
         let unlimited =
             unlimited.map(|admin| (admin.clone(), Permission { role: admin.role, tenants: None }));
         let all = unlimited.chain(options.limited.iter().cloned());
+        let all = all.filter(|(admin, _)| !published::is_rejected(&admin.token_sha256));
         Self {
             by_token: Arc::new(all.map(|entry| (entry.0.token_sha256, entry)).collect()),
             provider: options.sso.as_ref().map(|it| Arc::new(Provider::new(it, &options.groups))),
@@ -88,6 +90,9 @@ impl Admins {
             (Some(entry), _) => Principal::of_token(entry),
             (None, Some(provider)) if claimed_issuer(token).is_some() => {
                 provider.principal(&provider.verify(token, now).await?)?
+            }
+            (None, _) if bearer_digest(headers).is_ok_and(|it| published::is_rejected(&it)) => {
+                return Err(unauthenticated(published::REJECTION));
             }
             (None, _) => return Err(unknown_token()),
         };

@@ -34,6 +34,7 @@ pub(crate) use reachable::{
 };
 
 use super::token::{TOKEN_BYTES_MAX, TokenError, is_subject};
+use crate::auth::published;
 use crate::config::policy::reserved::{
     ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, TRUSTED_CREDENTIAL,
 };
@@ -89,6 +90,8 @@ struct Credential {
     identity: Identity,
     gateway: bool,
     claims: bool,
+    /// It stays listed, or passthrough would take it for another caller and run its keys again.
+    is_rejected: bool,
 }
 
 /// An identified caller.
@@ -133,7 +136,8 @@ impl Tenants {
                     credential: credential.name.as_str().into(),
                 };
                 let (gateway, claims) = (credential.gateway, credential.claims);
-                let credential_of_key = Credential { identity, gateway, claims };
+                let is_rejected = published::is_rejected(&credential.api_key_sha256);
+                let credential_of_key = Credential { identity, gateway, claims, is_rejected };
                 known.credentials.insert(credential.api_key_sha256, credential_of_key);
             }
         }
@@ -438,6 +442,9 @@ impl Tenants {
 
 impl Credential {
     fn permit(self, wanted: Use) -> Result<Identity, Problem> {
+        if self.is_rejected {
+            return Err(unauthenticated(published::REJECTION));
+        }
         let (allowed, use_name) = match wanted {
             Use::Gateway => (self.gateway, "gateway"),
             Use::Claims => (self.claims, "claims"),
@@ -480,7 +487,8 @@ fn named_caller(headers: &HeaderMap, name: &HeaderName) -> Option<Arc<str>> {
 /// clients. The claims API stores responses that are replayed to all of them, so it requires a
 /// dedicated credential.
 fn gateway_only(tenant: Arc<str>, credential: Arc<str>) -> Credential {
-    Credential { identity: Identity { tenant, credential }, gateway: true, claims: false }
+    let identity = Identity { tenant, credential };
+    Credential { identity, gateway: true, claims: false, is_rejected: false }
 }
 
 /// The SHA-256 digest of the `Authorization: Bearer` secret.

@@ -24,8 +24,8 @@ pub(super) fn connect(process: Process, options: &ProcessOptions) -> Result<Remo
 }
 
 fn remote_config(process: Process, options: &ProcessOptions) -> Result<RemoteConfig, CliError> {
+    let tls = peer_tls(&process, false, options)?;
     let ClusterSettings { name, peers, shards, secret, .. } = process.cluster;
-    let tls = peer_tls(process.peer_tls, false, options)?;
     Ok(RemoteConfig { cluster: name, peers, shards, secret, tls })
 }
 

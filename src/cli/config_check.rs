@@ -7,12 +7,12 @@ use cluster::NodeId;
 use serde_json::json;
 
 use super::CliError;
+use crate::auth::published;
 use crate::config::openapi::{self, Api};
 use crate::config::reconcile::ReconcilerSettings;
 use crate::config::syntax::limits::read_file;
 use crate::config::{
-    ClusterSettings, ConfigError, Diagnostic, Kind, Policy, Process, ProcessOptions, Rotation,
-    Severity,
+    ClusterSettings, ConfigError, Diagnostic, Kind, Policy, Process, Rotation, Severity,
 };
 use crate::service::encryption::NO_REQUEST_KEY;
 use crate::service::policy;
@@ -86,7 +86,7 @@ fn check_all(args: &CheckArgs) -> Result<(), CliError> {
     let nodes: Vec<_> = nodes.collect();
     let diagnostics = args.files.iter().flat_map(|file| check(file, cluster, &nodes));
     let mut diagnostics: Vec<Diagnostic> = diagnostics.collect();
-    if processes.iter().any(|(_, options, _)| !can_store_requests(options)) {
+    if processes.iter().any(|(_, options, _)| !options.encrypts()) {
         diagnostics.extend(args.files.iter().filter_map(|file| missing_request_key(file)));
     }
     if !args.openapi.is_empty() {
@@ -113,10 +113,6 @@ fn check_all(args: &CheckArgs) -> Result<(), CliError> {
     if refused { Err(CliError::Printed) } else { Ok(()) }
 }
 
-fn can_store_requests(options: &ProcessOptions) -> bool {
-    options.encryption.as_ref().is_some_and(|it| !it.decrypt_only)
-}
-
 /// The warning for a policy with `resume_for`, beside a process that has no key for it.
 fn missing_request_key(file: &Path) -> Option<Diagnostic> {
     let (policy, _) = Policy::parse(file, &read_file(file).ok()?).ok()?;
@@ -130,6 +126,7 @@ fn assumptions(file: &Path) -> Option<Vec<String>> {
     let (policy, _) = Policy::parse(file, &read_file(file).ok()?).ok()?;
     let mut notes = policy.assumed_provider_periods();
     notes.extend(refreshed_token(&policy, Rotation::Stable, "stable"));
+    notes.extend(published::notice(&policy));
     Some(notes)
 }
 

@@ -11,6 +11,7 @@ use tracing::field::display;
 
 use super::listen::bind_table;
 use super::{CliError, LogArgs, folder, peer_tls, print_warnings};
+use crate::auth::published;
 use crate::config::{GatewaySettings, Process, ProcessOptions};
 use crate::net::shutdown;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, restart, run_gateway};
@@ -34,6 +35,7 @@ pub(super) struct GatewayArgs {
 
 pub(super) fn run(args: GatewayArgs) -> Result<(), CliError> {
     ignore_sighup()?;
+    published::reject_in_this_process();
     let (process, options, warnings) = Process::load_with_options(&args.config)?;
     print_warnings(&warnings);
     let file = args.config.display();
@@ -50,12 +52,13 @@ pub(super) fn run(args: GatewayArgs) -> Result<(), CliError> {
     let gateway = bind_table(&options, "gateway", settings.listen)?;
     let traces = args.log.install(LogFormat::Json, Level::INFO)?;
     let memory = MemoryPlan::apply(process.gateway.as_ref(), &options);
+    let tls = peer_tls(&process, false, &options)?;
     let config = RemoteConfig {
         cluster: process.cluster.name,
         peers: process.cluster.peers,
         shards: process.cluster.shards,
         secret: process.cluster.secret,
-        tls: peer_tls(process.peer_tls, false, &options)?,
+        tls,
     };
     let is_replaced = http_runtime(options.resources.http_threads(0))?.block_on(serve(
         config,

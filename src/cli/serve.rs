@@ -1,5 +1,6 @@
 //! `oncegate serve`: one node of a cluster, with or without a gateway.
 
+mod backup_key;
 mod generated;
 mod operator_files;
 mod options;
@@ -25,6 +26,7 @@ use super::{
     CliError, InitialPolicy, LogArgs, data_dir, folder, may_form_cluster, ownership, peer_tls,
     print_warnings, read_policy, variable,
 };
+use crate::auth::published;
 use crate::config::{GatewaySettings, Process, ProcessOptions};
 use crate::net::shutdown;
 use crate::net::tls::ServerFiles;
@@ -127,6 +129,7 @@ impl Setup {
 
 pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
     ignore_sighup()?;
+    published::reject_in_this_process();
     if let Some(point) = &args.failpoint {
         arm(point)?;
     }
@@ -150,7 +153,9 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
 
 fn run_node(setup: Setup, startup: Startup, idles_when_removed: bool) -> Result<(), CliError> {
     let Setup { process, options, first, folder, peers, api, gateway, deployment } = setup;
+    backup_key::require(&process, &options)?;
     let memory = MemoryPlan::apply(process.gateway.as_ref(), &options);
+    let tls = peer_tls(&process, true, &options)?;
     let node = process.node.expect("the peers' listener belongs to a node");
     let idle = api.local_addr().ok().filter(|_| idles_when_removed);
     let api = BoundPort { listener: api, tls: process.api.tls.clone() };
@@ -166,7 +171,7 @@ fn run_node(setup: Setup, startup: Startup, idles_when_removed: bool) -> Result<
         peers: process.cluster.peers,
         shards: process.cluster.shards,
         secret: process.cluster.secret,
-        tls: peer_tls(process.peer_tls, true, &options)?,
+        tls,
         first_policy,
         homes: homes.unwrap_or_default(),
     };

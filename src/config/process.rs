@@ -89,7 +89,16 @@ impl Process {
             network::audit(root);
             regions::audit(root);
         };
-        Self::load_and(file, audit).map(|(_, _, warnings)| warnings)
+        let (process, options, mut findings) = Self::load_and(file, audit)?;
+
+        // Only this check fails. At a start, the clock may be wrong, and nothing better is at hand.
+        let flaws = process.certificate_flaws(&options);
+        if flaws.is_empty() {
+            return Ok(findings);
+        }
+        let finding = |flaw| Diagnostic::of_file(file, "certificate-unusable", flaw);
+        findings.extend(flaws.into_iter().map(finding));
+        Err(ConfigError { findings })
     }
 
     fn load_and(

@@ -45,6 +45,12 @@ pub(crate) trait Files: Send + 'static {
     /// Fails if a file is unreadable or invalid.
     fn read(&self) -> Result<Self::Value, Self::Error>;
 
+    /// Says why a valid value must not replace the working one. The question is repeated at each
+    /// poll, because the answer may depend on the time.
+    fn objection(&self, _working: &Self::Value, _next: &Self::Value) -> Option<String> {
+        None
+    }
+
     /// Logs a value that is now in use. An operator may act on that line at once, so [`Self::read`]
     /// must not write it.
     fn announce(&self, _value: &Self::Value) {}
@@ -70,6 +76,8 @@ struct Poller<F> {
     files: F,
     versions: Vec<Option<Version>>,
     read_at: Instant,
+    /// Why the files' present contents are not in use, although they are valid.
+    objection: Option<String>,
 }
 
 /// File metadata used to detect changes.
@@ -140,7 +148,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
 
 impl<F: Files> Poller<F> {
     fn of(files: F) -> Self {
-        Self { files, versions: Vec::new(), read_at: Instant::now() }
+        Self { files, versions: Vec::new(), read_at: Instant::now(), objection: None }
     }
 
     /// Reloads the files if one changed or a requested reload is due. Returns the new value on
@@ -148,7 +156,7 @@ impl<F: Files> Poller<F> {
     fn poll(&mut self, demanded: bool) -> Option<Arc<F::Value>> {
         let changed = self.versions() != self.versions;
         let due = demanded && self.read_at.elapsed() >= FORCED_READ_INTERVAL;
-        if !changed && !due {
+        if !changed && !due && self.objection.is_none() {
             return None;
         }
         match self.read() {
@@ -156,12 +164,26 @@ impl<F: Files> Poller<F> {
             Err(error) => {
                 // Log once per change.
                 if changed {
-                    let (called, files) = (F::LABEL, self.names());
-                    tracing::error!(files, %error, "cannot load {called}; keeping previous state");
+                    self.report(&error);
                 }
                 None
             }
         }
+    }
+
+    /// Whether `next` may replace `working`. Logs each objection once.
+    fn accepts(&mut self, working: &F::Value, next: &F::Value) -> bool {
+        let objection = self.files.objection(working, next);
+        if let Some(error) = objection.as_ref().filter(|_| objection != self.objection) {
+            self.report(error);
+        }
+        self.objection = objection;
+        self.objection.is_none()
+    }
+
+    fn report(&self, error: &dyn Display) {
+        let (called, files) = (F::LABEL, self.names());
+        tracing::error!(files, %error, "cannot load {called}; keeping previous state");
     }
 
     fn read(&mut self) -> Result<Arc<F::Value>, F::Error> {
@@ -201,7 +223,9 @@ fn run<F: Files>(
             Err(RecvTimeoutError::Timeout) => false,
             Err(RecvTimeoutError::Disconnected) => return,
         };
-        let update = poller.poll(demanded);
+        let working = Arc::clone(&publish.borrow().value);
+        let update = poller.poll(demanded).filter(|next| poller.accepts(&working, next));
+        drop(working);
         publish.send_modify(|published| {
             published.looks += 1;
             if let Some(value) = &update {

@@ -22,6 +22,7 @@ pub(crate) use socket::Socket;
 mod client;
 mod client_cert;
 pub(crate) mod expiry;
+pub(crate) mod fitness;
 mod peers;
 mod pem;
 mod server;

@@ -4,11 +4,13 @@ use std::{io, thread};
 
 use cluster::Client;
 use cluster::backup::run_continuously;
+use metrics::gauge;
 use tokio::runtime::Builder;
 
 use crate::config::ProcessOptions;
 use crate::net::object_storage::{Location, ObjectStorage, Retries};
 use crate::net::shutdown::Stop;
+use crate::telemetry::metrics::process::BACKUP_UNENCRYPTED;
 
 /// The threads that read local shards and write a directory. The allocator keeps free memory for
 /// each, so a small process has few.
@@ -19,6 +21,15 @@ const MEMORY_PER_THREAD: u64 = 32 << 20;
 /// Backs up until `stop`. Nothing waits for the thread: an interrupted round leaves the previous
 /// backup intact, and a call to a lost mount may never return.
 pub(super) fn start(client: Client, cluster: String, options: &ProcessOptions, stop: Stop) {
+    let is_unencrypted = options.backup.is_some() && !options.encrypts();
+    gauge!(BACKUP_UNENCRYPTED).set(u8::from(is_unencrypted));
+    if is_unencrypted {
+        tracing::warn!(
+            "the backup holds responses in clear; see \
+             docs/operations/encryption.md#enable-encryption"
+        );
+    }
+
     let Some(location) = options.backup.clone() else { return };
     let failed = |error: io::Error| tracing::error!(%error, "cannot start the continuous backup");
     let work = move || run(&client, &cluster, location, stop).unwrap_or_else(failed);

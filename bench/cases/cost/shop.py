@@ -1,5 +1,7 @@
 """The payments example: its provider, two replicas and PostgreSQL, behind three nodes."""
 
+import hashlib
+import re
 import runpy
 import signal
 import time
@@ -8,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from rig import packages, postgres
+from rig import files, packages, postgres
 from rig.cluster import CLIENT_TIMEOUT, GATEWAY_PORT, PLAIN, Cluster, client_headers
 from rig.native import ROOT
 from rig.process import Process
@@ -16,7 +18,9 @@ from rig.testbed import LOOPBACK, Site
 from rig.wire import Response, send
 
 EXAMPLE = ROOT / "examples/payments"
-POLICY = (EXAMPLE / "policy.toml").read_text()
+# `serve` rejects the example's API key, so the rig's takes its place.
+DIGEST = hashlib.sha256(files.API_KEY.encode()).hexdigest()
+POLICY = re.sub("[0-9a-f]{64}", DIGEST, (EXAMPLE / "policy.toml").read_text())
 PORTS = (3001, 3002)
 
 
@@ -47,7 +51,7 @@ class Shop(Cluster):
     async def pay(self, order: str, node: int = 1) -> Response:
         body = {"reference": order, "cents": 1200, "card": "pm_card_visa"}
         gateway = self.address(node, GATEWAY_PORT)
-        return await send(gateway, "/payments", body, client_headers(order, "dev"), CLIENT_TIMEOUT)
+        return await send(gateway, "/payments", body, client_headers(order), CLIENT_TIMEOUT)
 
     async def time_payment(self, order: str | None = None) -> float:
         began = time.monotonic()

@@ -42,6 +42,7 @@ pub(super) use self::download::{has_writer, note_restore};
 pub(crate) use self::index::LegacyIndex;
 #[cfg(feature = "testing")]
 pub(crate) use self::journal::JournalObject;
+pub use self::location::holds_backup;
 pub(super) use self::location::probe;
 pub use self::writer::upload;
 use super::{BackupError, failed};

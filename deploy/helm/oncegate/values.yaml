@@ -34,13 +34,14 @@ secret:
   clusterSecret: cluster.secret
   # Set during a rotation.
   previousClusterSecret: ""
-  # Empty disables encryption at rest.
+  # Empty disables encryption at rest. A new cluster with backup.url then refuses to start.
   encryptionKey: encryption.key
 
 tls:
-  # An existing Secret with tls.crt, tls.key and ca.crt. Empty disables TLS on every listener.
+  # An existing Secret with tls.crt, tls.key and ca.crt. Empty disables TLS for clients, and leaves
+  # the authentication of peers to the cluster secret.
   secretName: oncegate-tls
-  # Set while enabling TLS on a running cluster.
+  # Set while adding certificates to a running cluster.
   allowPlaintextPeers: false
   api: true
   gateway: true

@@ -91,6 +91,7 @@ impl Plan {
             Feature::Setting(Setting::Encryption) if self.does(Action::RotateEncryption) => true,
             Feature::Setting(Setting::Encryption) if self.does(Action::LeakedSecret) => true,
             Feature::Setting(Setting::Encryption) if self.sets(Setting::Stored) => true,
+            Feature::Setting(Setting::Encryption) if self.sets(Setting::Continuous) => true,
             // The previous release lets the refused caller pay.
             Feature::Setting(Setting::PathCheck) if self.does(Action::Upgrade) => false,
             // A policy cannot have both.

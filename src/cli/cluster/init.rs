@@ -54,7 +54,7 @@ pub(super) struct InitArgs {
     #[arg(long, value_name = "URL")]
     upstream: Option<String>,
     /// Write a folder for each host, with certificates, a systemd unit and install.sh. Implies
-    /// --tls, --encrypt and --data-dir /var/lib/oncegate
+    /// --tls and --data-dir /var/lib/oncegate
     #[arg(long)]
     folders: bool,
     /// Start with this policy. An admin is added if it has none
@@ -67,9 +67,9 @@ pub(super) struct InitArgs {
     /// The API then listens on all interfaces
     #[arg(long, default_value_if("folders", "true", "true"))]
     tls: bool,
-    /// Generate encryption.key and configure encryption at rest
-    #[arg(long, default_value_if("folders", "true", "true"))]
-    encrypt: bool,
+    /// Has no effect: every new cluster gets encryption.key
+    #[arg(long = "encrypt", hide = true)]
+    _encrypt: bool,
     /// Parent of each node's data directory; absolute, or relative to the process file
     #[arg(long, value_name = "DIR", default_value = "data")]
     #[arg(default_value_if("folders", "true", "/var/lib/oncegate"))]
@@ -142,13 +142,13 @@ fn writable(args: &InitArgs) -> Vec<PathBuf> {
 
 pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
     check(args)?;
-    let key = args.encrypt.then(|| hex(&rand::random::<[u8; 32]>()) + "\n");
-    let (policy, token) = policy(args, key.as_deref())?;
+    let key = hex(&rand::random::<[u8; 32]>()) + "\n";
+    let (policy, token) = policy(args, &key)?;
     let mut files = vec![
         ("cluster.secret".to_owned(), hash_key::generate()),
         ("policy.toml".to_owned(), policy),
+        ("encryption.key".to_owned(), key),
     ];
-    files.extend(key.map(|key| ("encryption.key".to_owned(), key)));
     if args.folders {
         files = folders(args, &files)?;
         files.extend(token.iter().map(|token| ("admin.token".to_owned(), format!("{token}\n"))));
@@ -224,9 +224,10 @@ fn report(args: &InitArgs, files: &[String], token: Option<String>) {
         println!("token for admin \"ops\" (save it now, it is not stored): {token}");
     }
     let tls = if args.tls { "node-N.pem, node-N.key, ca.pem, " } else { "" };
-    let key = if args.encrypt { "encryption.key, " } else { "" };
     println!(
-        "next: copy node-N.toml, {tls}{key}cluster.secret and policy.toml to node N and run\n  \
+        "keep a copy of encryption.key: a restore needs it\n\
+         next: copy node-N.toml, {tls}encryption.key, cluster.secret and policy.toml to node N \
+         and run\n  \
          oncegate serve --config node-N.toml --policy policy.toml\n\
          the cluster forms once all nodes are running; then add tenants to policy.toml and run\n  \
          ONCEGATE_TOKEN=... oncegate policy apply policy.toml"
@@ -274,9 +275,7 @@ fn process(args: &InitArgs, id: usize) -> String {
         text += &format!("\n[peer_tls]\n{cert}\n{key}\nca_file = \"ca.pem\"\n");
         text += &format!("\n[api]\nlisten = \"[::]:{API_PORT}\"\n{tls}");
     }
-    if args.encrypt {
-        text += "\n[encryption]\nkey_file = \"encryption.key\"\n";
-    }
+    text += "\n[encryption]\nkey_file = \"encryption.key\"\n";
     if let Some(location) = &args.backup {
         text += &format!("\n[backup]\nurl = {}\n", json!(location));
     }
@@ -288,7 +287,7 @@ fn process(args: &InitArgs, id: usize) -> String {
 }
 
 /// The first policy, and the token of the admin that was added to it, if any.
-fn policy(args: &InitArgs, key: Option<&str>) -> Result<(String, Option<String>), CliError> {
+fn policy(args: &InitArgs, key: &str) -> Result<(String, Option<String>), CliError> {
     let mut text = match &args.policy {
         Some(file) => {
             let text = read_text(file)?;
@@ -300,7 +299,7 @@ fn policy(args: &InitArgs, key: Option<&str>) -> Result<(String, Option<String>)
         None => Kind::Policy.schema_directive(),
     };
     let tables: toml::Table = text.parse().unwrap_or_default();
-    if let Some(key) = key.filter(|_| args.folders && !tables.contains_key("encryption")) {
+    if args.folders && !tables.contains_key("encryption") {
         let id = Keyring::parse(key).map_err(CliError::Message)?.primary().id;
         text += &format!("[encryption]\nrequired_key = \"{id}\"\n\n");
     }
@@ -373,7 +372,7 @@ mod tests {
             backup: None,
             upstream: Some("http://127.0.0.1:9999".to_owned()),
             tls: false,
-            encrypt: false,
+            _encrypt: false,
             data_dir: "data".to_owned(),
             dir: folder.path().to_owned(),
             json: true,
@@ -385,6 +384,7 @@ mod tests {
             assert_eq!(process.cluster.peers[0].region, "eu");
             assert_eq!(Vec::from_iter(options.network.zones.values()), ["eu-1a"]);
             assert!(warnings.is_empty(), "{warnings:?}");
+            assert!(options.encrypts());
             assert_eq!((process.cluster.shards, process.cluster.peers.len()), (3, 3));
             assert_eq!(process.node.unwrap().id.0, id);
         }

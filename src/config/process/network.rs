@@ -49,36 +49,33 @@ impl NetworkOptions {
     }
 }
 
-/// Warns about unencrypted traffic beyond loopback, and about unfinished rotations.
+/// Warns about unencrypted backups and traffic beyond loopback, and about unfinished rotations.
 pub(crate) fn audit(root: &Section<'_>) {
     let (options, findings) = (NetworkOptions::read(root), root.findings);
-    for (table, setting) in LISTENERS {
+    // The peer port always has TLS.
+    for table in ["api", "gateway"] {
         let Some(section) = root.table(table) else { continue };
-        let (has_tls, remedy) = match table {
-            "node" => (root.has("peer_tls"), "add [peer_tls]"),
-            _ => (section.has("tls"), "set \"tls\", unless the network encrypts the traffic"),
-        };
-        if let Some(listen) = host_and_port(&section, setting)
-            && !has_tls
+        if let Some(listen) = host_and_port(&section, "listen")
+            && !section.has("tls")
             && !is_loopback(&listen.value)
         {
-            let message = format!("[{table}] listens on {} without TLS; {remedy}", listen.value);
+            let message = format!(
+                "[{table}] listens on {} without TLS; set \"tls\", unless the network encrypts \
+                 the traffic",
+                listen.value
+            );
             findings.warn(&listen.at, "listener-without-tls", message);
         }
     }
-    let Some(cluster) = root.table("cluster") else { return };
-    if let Some(remote) = options.peers.values().find(|address| !is_loopback(address))
-        && !root.has("peer_tls")
-    {
-        let message = format!(
-            "peers such as {remote} are reached without TLS, so records can be read and changed \
-             in transit; add [peer_tls]"
-        );
-        findings.warn(&cluster.place("peers"), "peers-without-tls", message);
+    if let Some(backup) = root.table("backup").filter(|_| !root.has("encryption")) {
+        let message = "the backup holds responses in clear, and a new cluster refuses to start; \
+                       add [encryption]";
+        findings.warn(&backup.place("url"), "backup-without-key", message);
     }
+    let Some(cluster) = root.table("cluster") else { return };
     if let Some(tls) = root.table("peer_tls").filter(|_| options.allow_plaintext) {
-        let message = "peers can connect without TLS; remove \"allow_plaintext\" once every \
-                       process has [peer_tls]";
+        let message = "peers can connect without a certificate; remove \"allow_plaintext\" once \
+                       every process has [peer_tls]";
         findings.warn(&tls.place("allow_plaintext"), "peers-without-tls", message);
     }
     if let Some(previous) = cluster.text("previous_secret_file") {

@@ -37,6 +37,11 @@ pub(crate) struct ProcessOptions {
 }
 
 impl ProcessOptions {
+    /// Whether new records are encrypted.
+    pub(crate) fn encrypts(&self) -> bool {
+        self.encryption.as_ref().is_some_and(|it| !it.decrypt_only)
+    }
+
     /// Reads all settings before failing, to report errors together.
     pub(crate) fn read(root: &Section<'_>) -> Option<Self> {
         let encryption = EncryptionSettings::read(root);

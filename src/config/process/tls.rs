@@ -1,14 +1,39 @@
 //! Reads TLS settings: certificates, keys and trusted CAs.
 
+use std::collections::BTreeSet;
+
 use http::Uri;
 use http::uri::Scheme;
 
 use super::{beside, warn_if_readable};
 use crate::config::syntax::section::Section;
+use crate::config::{Process, ProcessOptions};
 use crate::net::file_watch::Files;
+use crate::net::tls::fitness::{self, DialedNode, PeerDemands};
 use crate::net::tls::{
     ClientCertFiles, ClientCerts, ClientTls, PeerFiles, PeerIdentity, ServerFiles,
 };
+
+impl Process {
+    /// What the other processes require of this one's certificate, if it has `[peer_tls]`.
+    pub(crate) fn peer_demands(&self, options: &ProcessOptions) -> Option<PeerDemands> {
+        let node = self.node.as_ref().map(|node| DialedNode {
+            id: node.id,
+            configured: options.network.peers.get(&node.id).cloned(),
+            data_dir: node.data_dir.clone(),
+        });
+        Some(PeerDemands { files: self.peer_tls.clone()?, node })
+    }
+
+    /// Why peers or clients would reject the certificates in this process's files.
+    pub(super) fn certificate_flaws(&self, options: &ProcessOptions) -> BTreeSet<String> {
+        let demands = self.peer_demands(options);
+        let gateway = self.gateway.iter().flat_map(|gateway| &gateway.tls);
+        let listeners = self.api.tls.iter().chain(gateway).map(|tls| &tls.cert_file);
+        let files = listeners.chain(self.peer_tls.iter().map(|tls| &tls.cert_file));
+        files.flat_map(|file| fitness::flaws_of_file(file, demands.as_ref())).collect()
+    }
+}
 
 /// Reads a listener's optional `tls`. Validates the files too, because the listener cannot start
 /// without them.

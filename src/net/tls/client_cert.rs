@@ -28,6 +28,10 @@ impl Files for ClientCertFiles {
         vec![&self.cert_file, &self.key_file]
     }
 
+    fn objection(&self, (_, working): &Self::Value, (_, next): &Self::Value) -> Option<String> {
+        working.objection_to(next)
+    }
+
     fn read(&self) -> Result<Self::Value, TlsError> {
         let mut in_use = InUse::default();
         let (chain, key) = in_use.identity(&self.cert_file, &self.key_file)?;

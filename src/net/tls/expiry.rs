@@ -4,7 +4,9 @@
 //! disk: they outlive a failed reload, and disappear with the configuration.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::TlsError;
+use super::fitness::Presented;
 use super::pem::{certificates, check_order, private_key};
 
 static ENTRIES: Mutex<Vec<Weak<Entry>>> = Mutex::new(Vec::new());
@@ -22,11 +25,16 @@ static ENTRIES: Mutex<Vec<Weak<Entry>>> = Mutex::new(Vec::new());
 struct Entry {
     file: PathBuf,
     expires: Duration,
+    /// Whether the file now holds a certificate that cannot work.
+    is_replacement_refused: AtomicBool,
 }
 
 /// Loads certificate files, which count as in use until all clones are dropped.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct InUse(Vec<Arc<Entry>>);
+pub(crate) struct InUse {
+    entries: Vec<Arc<Entry>>,
+    identity: Option<Arc<Presented>>,
+}
 
 impl InUse {
     /// A certificate chain and its private key.
@@ -38,7 +46,25 @@ impl InUse {
         let chain = self.certificates(cert_file)?;
         let key = private_key(key_file)?;
         check_order(cert_file, &chain, &key)?;
+        self.identity = Some(Arc::new(Presented::own(cert_file, chain.clone())));
         Ok((chain, key))
+    }
+
+    /// Says why the certificate of `next` must not replace this one, and notes it for a metric.
+    pub(super) fn objection_to(&self, next: &Self) -> Option<String> {
+        let own = self.identity.as_ref()?;
+        let objection = own.objection_to(next.identity.as_ref()?)?;
+        for entry in self.entries.iter().filter(|entry| entry.file == own.file) {
+            entry.is_replacement_refused.store(true, Ordering::Relaxed);
+        }
+        Some(objection)
+    }
+
+    /// Logs why others would reject the certificate.
+    pub(super) fn complain(&self) {
+        for complaint in self.identity.iter().flat_map(|identity| identity.complaints()) {
+            tracing::error!("{complaint}");
+        }
     }
 
     /// The certificates of a PEM file, at least one.
@@ -48,9 +74,13 @@ impl InUse {
     ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let found = certificates(file)?;
         if let Some(expires) = earliest(&found) {
-            let entry = Arc::new(Entry { file: file.to_owned(), expires });
+            let entry = Arc::new(Entry {
+                file: file.to_owned(),
+                expires,
+                is_replacement_refused: AtomicBool::new(false),
+            });
             entries().push(Arc::downgrade(&entry));
-            self.0.push(entry);
+            self.entries.push(entry);
         }
         Ok(found)
     }
@@ -82,17 +112,27 @@ pub(crate) fn of_files_in_use() -> BTreeMap<PathBuf, Duration> {
     files
 }
 
+/// For each file in use, whether its present certificate has been refused.
+pub(crate) fn refusals() -> BTreeMap<PathBuf, bool> {
+    let mut files = BTreeMap::new();
+    for entry in entries().iter().filter_map(Weak::upgrade) {
+        let is_refused = entry.is_replacement_refused.load(Ordering::Relaxed);
+        *files.entry(entry.file.clone()).or_insert(false) |= is_refused;
+    }
+    files
+}
+
 /// The earliest expiry, in Unix time, of the certificates in a file that can be read.
 pub(crate) fn of_file(file: &Path) -> Option<Duration> {
     earliest(&certificates(file).ok()?)
 }
 
 fn earliest(certificates: &[CertificateDer<'_>]) -> Option<Duration> {
-    certificates.iter().filter_map(|certificate| not_after(certificate).ok()).min()
+    certificates.iter().filter_map(|certificate| Some(validity(certificate).ok()?.end)).min()
 }
 
-/// Reads `tbsCertificate.validity.notAfter` (RFC 5280, section 4.1).
-fn not_after(certificate: &[u8]) -> der::Result<Duration> {
+/// Reads `tbsCertificate.validity` (RFC 5280, section 4.1), in Unix time.
+pub(super) fn validity(certificate: &[u8]) -> der::Result<Range<Duration>> {
     let signed: AnyRef<'_> = SliceReader::new(AnyRef::from_der(certificate)?.value())?.decode()?;
     let mut fields = SliceReader::new(signed.value())?;
     // The optional version precedes the serial number. The algorithm and the issuer follow it.
@@ -101,10 +141,15 @@ fn not_after(certificate: &[u8]) -> der::Result<Duration> {
         fields.tlv_bytes()?;
     }
     let mut validity = SliceReader::new(fields.decode::<AnyRef<'_>>()?.value())?;
-    validity.tlv_bytes()?;
-    Ok(match Tag::peek(&validity)? {
-        Tag::UtcTime => validity.decode::<UtcTime>()?.to_unix_duration(),
-        _ => validity.decode::<GeneralizedTime>()?.to_unix_duration(),
+    // This library reads no time before 1970, which some CAs choose as a start.
+    let start = unix_time(validity.tlv_bytes()?).unwrap_or_default();
+    Ok(start..unix_time(validity.tlv_bytes()?)?)
+}
+
+fn unix_time(encoded: &[u8]) -> der::Result<Duration> {
+    Ok(match AnyRef::from_der(encoded)?.tag() {
+        Tag::UtcTime => UtcTime::from_der(encoded)?.to_unix_duration(),
+        _ => GeneralizedTime::from_der(encoded)?.to_unix_duration(),
     })
 }
 

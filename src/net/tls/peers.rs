@@ -105,6 +105,14 @@ impl Files for PeerIdentity {
         vec![&self.files.cert_file, &self.files.key_file, &self.files.ca_file]
     }
 
+    fn objection(&self, (_, working): &Self::Value, (_, next): &Self::Value) -> Option<String> {
+        working.objection_to(next)
+    }
+
+    fn announce(&self, (_, in_use): &Self::Value) {
+        in_use.complain();
+    }
+
     fn read(&self) -> Result<Self::Value, PeerError> {
         let PeerFiles { cert_file, key_file, ca_file } = &self.files;
         let mut in_use = InUse::default();

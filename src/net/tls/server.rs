@@ -65,6 +65,10 @@ impl Files for ServerFiles {
         [&self.cert_file, &self.key_file].into_iter().chain(client_ca).map(AsRef::as_ref).collect()
     }
 
+    fn objection(&self, (_, working): &Self::Value, (_, next): &Self::Value) -> Option<String> {
+        working.objection_to(next)
+    }
+
     fn read(&self) -> Result<Self::Value, TlsError> {
         let mut in_use = InUse::default();
         let verifier = match &self.client_ca {

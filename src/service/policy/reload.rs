@@ -15,6 +15,7 @@ use tower::Service;
 
 use super::document::{is_staged, pin_meaning};
 use super::{NamingProgress, place, read, since_backup};
+use crate::auth::published;
 use crate::config::Policy;
 use crate::config::naming::SetNames;
 use crate::net::listener::Routes;
@@ -100,6 +101,7 @@ fn load_active(document: &PolicyDocument, folder: &Path) -> Policy {
     metrics::gauge!(POLICY_DEGRADED).set(u8::from(result.is_err()));
     match result {
         Ok((policy, warnings)) => {
+            published::report(&policy);
             if let Some(first) = warnings.first().map(ToString::to_string) {
                 tracing::warn!(
                     version,

@@ -67,7 +67,7 @@ def connect(workstation: lab.Host, nodes: list[lab.Host], systemctl: str) -> Non
 
 
 def await_scrape(host: lab.Host, nodes: list[Node]) -> None:
-    query = "oncegate_certificate_expiry_timestamp_seconds - time() > 364 * 86400"
+    query = "oncegate_certificate_expiry_timestamp_seconds - time() > 20 * 366 * 86400"
     files = ("ca.pem", "node-{}.pem")
     expected = {(f"{it.name}:7201", f.format(n)) for n, it in enumerate(nodes, 1) for f in files}
 

@@ -28,6 +28,7 @@ def configure(gateway):
           --node node2.internal:7101=us-east --node node3.internal:7101=ap-south \
           --json | jq -r .admin_token > admin.token
         printf '[auth.passthrough]\ntenant = "app"\ncredentials = "stable"\n' >> policy.toml
+        deploy/certificate.sh --new-ca
         for n in 1 2; do deploy/certificate.sh node-$n node$n.internal; done
     """)
     # The gateway lists only node 1, and learns the other names from the cluster.

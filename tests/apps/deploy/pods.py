@@ -13,7 +13,7 @@ ACCOUNT = "/run/secrets/kubernetes.io/serviceaccount"
 def issue_api_certificate():
     """Returns the Kubernetes API's certificate and key files. Its CA is kubernetes/ca.pem."""
     os.mkdir("kubernetes")
-    lab.run("env", "-C", "kubernetes", "../deploy/certificate.sh", "api", API_SERVER[0])
+    lab.run("env", "-C", "kubernetes", "../deploy/certificate.sh", "--new-ca", "api", API_SERVER[0])
     return "kubernetes/api.pem", "kubernetes/api.key"
 
 

@@ -67,11 +67,10 @@ fn config_check_validates_expanded_values() {
 
 #[test]
 fn config_check_warns_about_plaintext_beyond_loopback() {
-    assert_eq!(check("PEER", "127.0.0.2"), (true, "fine\n".to_owned()));
+    assert_eq!(check("PEER", "node1.invalid"), (true, "fine\n".to_owned()));
     for (name, value, rule, count) in [
-        ("PEER", "node1.invalid", "warning[peers-without-tls]", 1),
-        ("LISTEN", "0.0.0.0", "warning[listener-without-tls]", 2),
-        ("LISTEN", "node1.invalid", "warning[listener-without-tls]", 2),
+        ("LISTEN", "0.0.0.0", "warning[listener-without-tls]", 1),
+        ("LISTEN", "node1.invalid", "warning[listener-without-tls]", 1),
     ] {
         let (accepted, output) = check(name, value);
         assert!(accepted && output.matches(rule).count() == count, "{output}");

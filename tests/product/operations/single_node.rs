@@ -207,6 +207,14 @@ fn lost_disk_is_restored_with_only_the_variables() {
             host.set("ONCEGATE_BACKUP", "backup");
             host.refuses("", "mount or create it").await;
             fs::create_dir(host.path("backup")).unwrap();
+            if secret.is_empty() {
+                host.refuses("", "needs an encryption key").await;
+
+                // Only a cluster that is already established may back up without a key.
+                host.set("ONCEGATE_BACKUP", "");
+                host.deploy("").await.stop().await;
+                host.set("ONCEGATE_BACKUP", "backup");
+            }
             let lost = host.deploy("").await;
             assert_eq!(order.deliver(lost.gateway).await.status, 201);
             host.backed_up().await;
@@ -267,6 +275,7 @@ fn missing_bucket_is_not_taken_for_an_empty_one() {
         for (name, value) in crate::support::seaweedfs::CREDENTIALS {
             host.set(name, value);
         }
+        host.set("ONCEGATE_SECRET", SECRET);
         let node = host.spawn(&format!("--backup {}", s3.url()));
         let notices = || node.log().matches("has not yet seen").count();
         until("the node outwaits a mount", || async { notices() >= 2 }).await;

@@ -50,13 +50,20 @@ pub(super) async fn check_for_predecessor(
         return Ok(());
     }
     // The location may be empty because it was lost together with this node's disk.
-    let has_backup = Index::newest(store).await?.is_some()
-        || is_backup_directory(store).await?
+    let has_backup = holds_backup(store).await?
         || client.control().status.former_peer().is_some()
         || !reserve(client, store).await?;
     let change = HoldChange::Checked { node, has_backup };
     let changed = client.change_hold(change, clock::now() + METADATA_TIMEOUT).await;
     changed.map(drop).map_err(of(ShardId::META))
+}
+
+/// Whether `store` has a backup of any kind and of any cluster.
+///
+/// # Errors
+/// If it cannot be read.
+pub async fn holds_backup(store: &dyn ObjectStore) -> Result<bool, BackupError> {
+    Ok(Index::newest(store).await?.is_some() || is_backup_directory(store).await?)
 }
 
 /// Returns whether the empty location is this cluster's. Clusters that start together all find it

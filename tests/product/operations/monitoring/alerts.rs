@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use super::*;
+use crate::access::encryption::{ENCRYPTION, write_keys};
 use crate::support::cluster::Setup;
 use crate::support::http::Order;
 use crate::support::policy::policy;
@@ -106,10 +107,12 @@ async fn exercise(cluster: &Cluster) {
 fn rules_dashboard_and_reference_match_the_exported_metrics() {
     run(async {
         let upstream = Upstream::start().await;
-        let gateway = "[reconciler]\nca_file = 'ca.pem'\n[backup]\nurl = 'backup'\n".to_owned();
+        let gateway =
+            format!("[reconciler]\nca_file = 'ca.pem'\n[backup]\nurl = 'backup'\n{ENCRYPTION}");
         let setup = Setup { gateway, ..Setup::new(policy(&["a"], OPERATIONS), upstream.address) };
         let mut cluster = setup.prepare();
         certificates::issue(&cluster, "ca", 4000);
+        write_keys(&cluster, &["ab"]);
         std::fs::create_dir(cluster.folder.path().join("backup")).unwrap();
         (0..3).for_each(|node| cluster.start(node, &[]));
         cluster.ready().await;

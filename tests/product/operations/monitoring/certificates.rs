@@ -51,7 +51,8 @@ fn expiry_follows_the_certificates_in_use() {
         let auth = "[auth.forward]\nurl = 'https://127.0.0.1:9'\nca_file = 'issuer.pem'\n\
                     tenant = 'a'\ncaller_header = 'X-User'\n";
         fs::write(cluster.folder.path().join("auth.toml"), policy(&["a"], auth)).unwrap();
-        let checked = cluster.cli("config check 1.toml auth.toml").await.unwrap();
+        let checked = cluster.cli("config check 1.toml auth.toml").await.unwrap_err();
+        assert!(checked.contains("peer.pem is not signed by a CA"), "{checked}");
         let warning = |name| format!("a certificate in {name}.pem expired at 2001-01-01 00:00:00");
         assert!(checked.contains(&warning("issuer")), "{checked}");
         for name in FILES {
@@ -80,7 +81,7 @@ fn expiry_follows_the_certificates_in_use() {
         }
         until("the warning ends", async || !status_names("leaf").await).await;
         assert!(reports(&cluster, "upstream-ca", old).await, "this file needs a restart");
-        let checked = cluster.cli("config check 1.toml").await.unwrap();
+        let checked = cluster.cli("config check 1.toml").await.unwrap_err();
         assert!(!checked.contains("certificate-expiry"), "{checked}");
     });
 }

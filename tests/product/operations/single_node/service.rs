@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::net::UnixDatagram;
 use tokio::time::timeout;
 
-use super::Host;
+use super::{Host, SECRET};
 use crate::support::cluster::Node;
 use crate::support::upstream::Upstream;
 use crate::support::{run, tools, until};
@@ -184,7 +184,8 @@ fn a_low_port_names_the_missing_capability() {
 fn what_root_adds_to_a_backup_belongs_to_the_backups_user() {
     const USER: u32 = 1_000_680_000;
     run(async {
-        let host = Host::new(&Upstream::start().await);
+        let mut host = Host::new(&Upstream::start().await);
+        host.set("ONCEGATE_SECRET", SECRET);
         let index = host.path("backup/index");
         fs::create_dir_all(&index).unwrap();
         chown(&index, Some(USER), None).unwrap();

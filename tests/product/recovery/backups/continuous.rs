@@ -60,10 +60,12 @@ fn holds(files: &[Vec<u8>], bytes: &[u8]) -> bool {
     files.iter().any(|file| memmem::find(file, bytes).is_some())
 }
 
-pub(super) fn prepare(policy: String, upstream: &Upstream, url: &str, more: &str) -> Cluster {
-    let gateway = format!("[backup]\nurl = '{url}'\n{more}");
+/// A single node with a backup at `url`, and with the encryption key `ab`.
+pub(super) fn prepare(policy: String, upstream: &Upstream, url: &str) -> Cluster {
+    let gateway = format!("[backup]\nurl = '{url}'\n{ENCRYPTION}");
     let cluster = Setup { gateway, ..Setup::single(policy, upstream.address) }.prepare();
     fs::create_dir(cluster.folder.path().join("backup")).unwrap();
+    write_keys(&cluster, &["ab"]);
     cluster
 }
 
@@ -81,11 +83,17 @@ fn backup_outlasts_an_unusable_target_and_drops_erased_responses() {
         let upstream = Upstream::start().await;
         upstream.on("/orders", |_, _| Response::new(whole("personal data")));
         let rules = policy(&["a"], &admin("ops", "operator"));
-        let mut cluster = prepare(rules, &upstream, "mount/backup", "");
+        let mut cluster = Setup::single(rules, upstream.address).start().await;
         let mount = cluster.folder.path().join("mount");
         fs::create_dir(&mount).unwrap();
-        cluster.start(0, &[]);
-        cluster.ready().await;
+
+        // An established cluster needs no key, so its responses can be found in the backup.
+        let file = cluster.folder.path().join("1.toml");
+        let config = fs::read_to_string(&file).unwrap() + "[backup]\nurl = 'mount/backup'\n";
+        fs::write(file, config).unwrap();
+        restart(&mut cluster).await;
+        let metrics = send(cluster.api(0), Method::GET, "/metrics", &[], "").await.unwrap();
+        assert!(metrics.text().contains("oncegate_backup_unencrypted 1"));
         fails_with(&cluster, "does not exist; create or mount it").await;
         assert_eq!(Order::new("k").deliver(cluster.gateway(0)).await.status, 200);
         let failing = status(&cluster).await;
@@ -112,7 +120,7 @@ fn new_cluster_takes_a_location_over_only_after_restoring_it() {
     run(async {
         let upstream = Upstream::start().await;
         let rules = policy(&["a"], &admin("ops", "operator"));
-        let mut cluster = prepare(rules, &upstream, "backup", "");
+        let mut cluster = prepare(rules, &upstream, "backup");
         restart(&mut cluster).await;
         assert_eq!(Order::new("k").deliver(cluster.gateway(0)).await.status, 201);
         backed_up(&cluster).await;
@@ -142,10 +150,13 @@ fn restore_needs_an_override_while_the_old_cluster_still_writes_its_backup() {
     run(async {
         let upstream = Upstream::start().await;
         let rules = policy(&["a"], &admin("ops", "operator"));
-        let mut old = prepare(rules.clone(), &upstream, "backup", "");
+        let mut old = prepare(rules.clone(), &upstream, "backup");
         restart(&mut old).await;
         backed_up(&old).await;
-        let new = Setup::single(rules.clone(), upstream.address).start().await;
+        let setup = Setup::single(rules.clone(), upstream.address);
+        let mut new = Setup { gateway: ENCRYPTION.to_owned(), ..setup }.prepare();
+        write_keys(&new, &["ab"]);
+        restart(&mut new).await;
         let idle = old.folder.path().join("backup");
         let refusal = ["still running", "--allow-running-cluster"];
         fail(&new, &format!("restore {}", idle.display()), &refusal).await;
@@ -175,7 +186,7 @@ fn restore_needs_an_override_while_the_old_cluster_still_writes_its_backup() {
 fn digest_key_is_sealed_and_survives_rotation_and_restore() {
     run(async {
         let upstream = Upstream::start().await;
-        let mut cluster = prepare(passthrough("stable"), &upstream, "backup", ENCRYPTION);
+        let mut cluster = prepare(passthrough("stable"), &upstream, "backup");
         let (folder, gateway) = (cluster.folder.path().to_owned(), cluster.gateway(0));
         write_keys(&cluster, &["cd"]);
         restart(&mut cluster).await;

@@ -8,6 +8,7 @@ use http::Method;
 
 use super::continuous::{backed_up, fails_with, prepare, restart};
 use super::{await_readiness, recreate, succeed};
+use crate::access::encryption::{ENCRYPTION, write_keys};
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{Order, send};
 use crate::support::policy::{admin, policy};
@@ -20,7 +21,7 @@ fn rules() -> String {
 
 /// A stopped cluster that has backed up its orders to the directory "backup".
 async fn lost(upstream: &Upstream) -> (Cluster, Vec<Order>) {
-    let mut cluster = prepare(rules(), upstream, "backup", "");
+    let mut cluster = prepare(rules(), upstream, "backup");
     restart(&mut cluster).await;
     let orders = Vec::from_iter((0..12).map(|number| Order::new(&format!("k{number}"))));
     for order in &orders {
@@ -48,7 +49,9 @@ fn no_node_grants_before_the_restore_even_if_only_one_knows_the_location() {
     run(async {
         let upstream = Upstream::start().await;
         let (old, orders) = lost(&upstream).await;
-        let mut new = Setup::new(rules(), upstream.address).prepare();
+        let setup = Setup::new(rules(), upstream.address);
+        let mut new = Setup { gateway: ENCRYPTION.to_owned(), ..setup }.prepare();
+        write_keys(&new, &["ab"]);
         let file = new.folder.path().join("3.toml");
         fs::write(&file, fs::read_to_string(&file).unwrap() + "[backup]\nurl = 'mount'\n").unwrap();
         (0..3).for_each(|node| new.start(node, &[]));
@@ -83,7 +86,7 @@ fn only_one_of_three_clusters_that_start_together_executes_a_key() {
         let upstream = Upstream::start().await;
         let shared = tempfile::tempdir().unwrap();
         let location = shared.path().to_str().unwrap();
-        let mut clusters = [(); 3].map(|()| prepare(rules(), &upstream, location, ""));
+        let mut clusters = [(); 3].map(|()| prepare(rules(), &upstream, location));
         clusters.iter_mut().for_each(|cluster| cluster.start(0, &[]));
 
         let order = Order::new("k");

@@ -26,7 +26,7 @@ impl Scenario {
     async fn start() -> Self {
         let upstream = Upstream::start().await;
         let rules = policy(&["a"], &admin("ops", "operator"));
-        let cluster = prepare(rules, &upstream, "backup", "");
+        let cluster = prepare(rules, &upstream, "backup");
         let mut scenario = Self { cluster, upstream };
         restart(&mut scenario.cluster).await;
         backed_up(&scenario.cluster).await;

@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 
 use super::continuous::{backed_up, fails_with, prepare, restart};
 use super::{fail, recreate, succeed};
+use crate::access::encryption::{ENCRYPTION, write_keys};
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::http::{Order, send};
 use crate::support::policy::{admin, policy};
@@ -19,10 +20,12 @@ const ROUNDS_PER_MONTH: f64 = 1_296_000.;
 
 /// Starts a node that has executed the key "k", with a continuous backup if there is a `bucket`.
 pub(super) async fn start(upstream: &Upstream, shards: u16, bucket: Option<&MockS3>) -> Cluster {
-    let gateway = bucket.map(|it| format!("[backup]\nurl = '{}'\n", it.url())).unwrap_or_default();
+    let backup = bucket.map(|it| format!("[backup]\nurl = '{}'\n{ENCRYPTION}", it.url()));
+    let gateway = backup.unwrap_or_default();
     let setup = Setup::single(policy(&["a"], &admin("ops", "operator")), upstream.address);
     let mut cluster = Setup { gateway, shards: Some(shards), ..setup }.prepare();
     cluster.environment = CREDENTIALS.to_vec();
+    write_keys(&cluster, &["ab"]);
     restart(&mut cluster).await;
     assert_eq!(Order::new("k").deliver(cluster.gateway(0)).await.status, 201);
     cluster
@@ -202,8 +205,7 @@ fn google_and_azure_hold_a_continuous_backup() {
             let (upstream, mock) = (Upstream::start().await, MockS3::start().await);
             mock.bucket().ignores_conditions = url.starts_with("gs");
             let url = format!("{url}endpoint=http://{}", mock.address);
-            let mut cluster =
-                prepare(policy(&["a"], &admin("ops", "operator")), &upstream, &url, "");
+            let mut cluster = prepare(policy(&["a"], &admin("ops", "operator")), &upstream, &url);
             cluster.environment = vec![credential];
             restart(&mut cluster).await;
             assert_eq!(Order::new("k").deliver(cluster.gateway(0)).await.status, 201);
