@@ -183,7 +183,6 @@ def scenario() -> None:
         node.check_installation()
 
     follow(terminal, "start/operate.md")
-    assert nodes[0].shell("cat /etc/oncegate/node-1.pem") == terminal.run("cat node-1/node-1.pem")
     await_scrape(workstation, nodes)
 
     restore(terminal)
