@@ -17,7 +17,6 @@ mod coverage;
 mod directory;
 mod epoch;
 mod fill;
-mod first_look;
 mod manifest;
 pub(crate) mod objects;
 mod origin;
@@ -34,7 +33,6 @@ use thiserror::Error;
 pub use self::coverage::{Coverage, ShardCoverage};
 pub use self::directory::Backup;
 pub use self::fill::Fill;
-pub(crate) use self::first_look::FirstLook;
 #[cfg(feature = "testing")]
 pub(crate) use self::manifest::{Manifest, legacy};
 #[cfg(feature = "testing")]

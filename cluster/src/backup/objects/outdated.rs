@@ -1,8 +1,8 @@
 //! Holds a cluster whose backup location proves that keys may have run without it.
 //!
 //! There are two proofs. The cluster's own backup has grants that its shards lack, which
-//! [`History`] finds. Or the backup is that of a cluster which was restored from this one. Any other
-//! backup may be a mistake in a URL, and a location that is down shows nothing, so neither holds.
+//! [`History`] finds. Or the backup is that of a cluster which was restored from this one. Any
+//! other backup may be a mistake in a URL, and a location that is down shows nothing.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use crate::types::ShardId;
 
 const QUORUM_POLL: Duration = Duration::from_millis(50);
 
-/// Takes this node's [first look](crate::backup::FirstLook). The backup's writer repeats it in
+/// Takes this node's [first look](crate::meta::FirstLook). The backup's writer repeats it in
 /// every round, and reports its errors.
 pub(super) async fn look_at_start(client: &Client, store: &dyn ObjectStore) {
     // Without a quorum, no shard could be compared, and none can grant a key either.

@@ -28,7 +28,7 @@ impl FirstLook {
         *self.lock() = State::Due;
     }
 
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         *self.lock() = State::Over;
     }
 
