@@ -107,7 +107,7 @@ token_sha256 = "$(sha256sum <"$dir/admin.token" | cut -d' ' -f1)"
 role = "operator"
 END
 elif [[ ! -d $dir/data ]]; then
-    # Only a new cluster reads its policy. `cluster init` adds an admin to one that has none.
+    # `cluster init` adds an admin to a new cluster's policy that has none.
     rm -rf "$dir/init" "$dir/admin.token" "$dir/policy-with-admin.toml"
     token=$("$bin" cluster init local --node 127.0.0.1:1=local --policy "$policy" --dir "$dir/init" --json |
         sed -n 's/.*"admin_token": *"\([^"]*\)".*/\1/p')

@@ -2,6 +2,7 @@
 
 mod backup;
 mod cgroup;
+pub(crate) mod client_gate;
 mod credential_key;
 mod drain;
 pub(crate) mod ephemeral;

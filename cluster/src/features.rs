@@ -110,6 +110,9 @@ pub const RELEASE_0_13: u16 = 18;
 /// Adds claims that resume no journal without a pin.
 pub const PINNED_JOURNALS: u16 = 19;
 
+/// Every member keeps the held keys of `money` operations when a quarantine ends.
+pub const KEPT_PAYMENTS: u16 = 19;
+
 /// Adds the hold of a cluster that its own backup shows to be outdated.
 pub const OUTDATED_CLUSTERS: u16 = 19;
 

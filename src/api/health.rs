@@ -81,7 +81,7 @@ pub(super) fn unready(readiness: Readiness) -> Response {
     }
 }
 
-pub(super) fn not_ready(reason: &str) -> Response {
+pub(crate) fn not_ready(reason: &str) -> Response {
     let body = json!({"status": "not ready", "reason": reason}).to_string();
     json(StatusCode::SERVICE_UNAVAILABLE, body.into_bytes())
 }

@@ -95,19 +95,8 @@ impl DataDir {
         }
     }
 
-    /// Replaces a file atomically. An unchanged one is left alone, in case the disk is full.
     pub(super) fn write(&self, name: &str, text: &str) -> Result<(), CliError> {
-        if self.read(name)?.as_deref() == Some(text) {
-            return Ok(());
-        }
-        let replace = || -> io::Result<()> {
-            let mut file = NamedTempFile::new_in(&self.root)?;
-            file.write_all(text.as_bytes())?;
-            file.as_file().sync_all()?;
-            file.persist(self.path(name))?;
-            self.lock.sync_all()
-        };
-        replace().map_err(failed(&self.path(name)))
+        replace(&self.path(name), text)
     }
 
     /// Reads a secret, after generating it if its file is missing or empty.
@@ -125,6 +114,22 @@ impl DataDir {
         }
         self.write(API_ADDRESS, &address.to_string())
     }
+}
+
+/// Replaces a file atomically. An unchanged one is left alone, in case the disk is full.
+pub(super) fn replace(path: &Path, text: &str) -> Result<(), CliError> {
+    if fs::read(path).is_ok_and(|stored| stored == text.as_bytes()) {
+        return Ok(());
+    }
+    let write = || -> io::Result<()> {
+        let folder = path.with_file_name(".");
+        let mut file = NamedTempFile::new_in(&folder)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        File::open(folder)?.sync_all()
+    };
+    write().map_err(failed(path))
 }
 
 /// Refuses to create a directory whose path was meant for a shell or systemd to expand, as

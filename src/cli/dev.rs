@@ -144,6 +144,7 @@ fn context(
         options: options().into(),
         encryption: Default::default(),
         last_policy: None,
+        client_gate: Default::default(),
         gateway_serves: Some(Default::default()),
     }
 }
@@ -267,6 +268,8 @@ async fn apply_changed(
         purpose: Default::default(),
         base: None,
         abandon_old_names: false,
+        // The file is the developer's only copy, so it is never outdated.
+        revive_credentials: true,
         check: false,
         from_backup: None,
         backup_namings: Default::default(),

@@ -35,8 +35,9 @@ pub(super) struct EraseArgs {
     /// Count the records without changing them
     #[arg(long)]
     dry_run: bool,
-    /// How long to wait until the erased bytes have left every node's files. The nodes continue
-    /// without the command [default: 1m, and only for nodes that respond]
+    /// How long to wait until the erased bytes have left every node's files. The command fails
+    /// if they have not, but the nodes continue without it [default: 1m, and only for nodes that
+    /// respond]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     wait: Option<Duration>,
 }
@@ -73,18 +74,25 @@ pub(super) fn run(args: &EraseArgs) -> Result<(), CliError> {
     }
 
     let mut document = json!({ "erased": erased, "unfinished": unfinished, "dry_run": dry_run });
+    let mut is_done = true;
     if !dry_run {
+        let files = report_files(api, erasure, *wait);
+        is_done = unfinished == 0 && files.as_ref().is_some_and(|view| is_success(view, *wait));
         document["erasure"] = json!(erasure);
-        document["files"] = json!(report_files(api, erasure, *wait));
+        document["files"] = json!(files);
     }
     if api.json {
         println!("{document}");
     }
-    if unfinished > 0 && !dry_run { Err(CliError::Printed) } else { Ok(()) }
+    if is_done { Ok(()) } else { Err(CliError::Printed) }
 }
 
-/// Waits for the nodes, and says what they report. The records are erased in any case, so this
-/// changes no exit status.
+/// Whether the bytes are gone. With `--wait 0s`, it is enough that every node is removing them.
+fn is_success(view: &ErasureView, wait: Option<Duration>) -> bool {
+    view.complete || (wait == Some(Duration::ZERO) && view.unknown.is_empty())
+}
+
+/// Waits for the nodes, and says what they report.
 fn report_files(api: &ApiArgs, id: Option<u64>, wait: Option<Duration>) -> Option<ErasureView> {
     let Some(id) = id else {
         eprintln!("this server leaves the erased bytes in its files; upgrade it and erase again");

@@ -104,6 +104,7 @@ async fn serve(
         options,
         encryption,
         last_policy,
+        client_gate: Default::default(),
         gateway_serves: Some(Default::default()),
     };
     let api = serve_api(api, remote.client().clone(), &shared)?;

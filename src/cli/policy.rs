@@ -95,6 +95,9 @@ struct CheckArgs {
     /// Validate without contacting a cluster
     #[arg(long)]
     offline: bool,
+    /// As for `policy apply`
+    #[arg(long)]
+    revive_credentials: bool,
     #[command(flatten)]
     api: ApiArgs,
 }
@@ -110,6 +113,9 @@ struct ApplyArgs {
     /// live keys may then execute again
     #[arg(long)]
     abandon_old_names: bool,
+    /// Allow it to bring back API keys, admin tokens or other access that an earlier version gave
+    #[arg(long)]
+    revive_credentials: bool,
     /// Authenticate with this process file's cluster secret instead of an admin token
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -170,7 +176,12 @@ fn check(args: &CheckArgs) -> Result<(), CliError> {
         }
         return Ok(());
     }
-    let body = PolicyBody { policy: text, check: true, ..PolicyBody::default() };
+    let body = PolicyBody {
+        policy: text,
+        check: true,
+        revive_credentials: args.revive_credentials,
+        ..PolicyBody::default()
+    };
     submit(&args.api, body, &args.file)
 }
 
@@ -182,6 +193,7 @@ fn apply(args: &ApplyArgs) -> Result<(), CliError> {
         policy: read_text(&args.file)?,
         base: args.base,
         abandon_old_names: args.abandon_old_names,
+        revive_credentials: args.revive_credentials,
         reason: args.reason.text(),
         ..PolicyBody::default()
     };
@@ -222,6 +234,7 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
         purpose: Purpose { reason: args.reason.reason.clone(), ..Purpose::default() },
         base: args.base,
         abandon_old_names: args.abandon_old_names,
+        revive_credentials: args.revive_credentials,
         check: false,
         from_backup: None,
         backup_namings: Default::default(),

@@ -1,6 +1,7 @@
 //! `oncegate records`: inspects, resolves and imports records.
 
 mod accept_database;
+mod approval;
 mod bulk;
 mod decisions;
 mod export;
@@ -8,6 +9,7 @@ mod forgotten;
 mod list;
 mod next;
 mod read;
+mod release;
 mod session;
 mod steer;
 mod steps;
@@ -18,6 +20,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
 
+use self::approval::{ApprovalArgs, print_pending};
 use super::CliError;
 use super::admin_api::ApiArgs;
 use super::import::{self, ImportArgs};
@@ -31,9 +34,6 @@ use crate::telemetry::text::printable;
 
 /// The read limit for a response file in bytes. It exceeds the API's body limit.
 const RESPONSE_MAX: usize = 4 << 20;
-
-const PENDING: &str = "awaiting a second approval: another operator must run the same command or \
-                       approve it in the console";
 
 const ABANDON: &str = "to free the key, undo its steps and release it with --abandon";
 
@@ -71,6 +71,10 @@ enum RecordsCommand {
         oncegate records resolve --record ID --fence 7 --released --reason \"never arrived\"\n  \
         oncegate records resolve --file incident.csv --reason \"checked the ledger\" --dry-run")]
     Resolve(ResolveArgs),
+    /// Release every indeterminate key that the filters select, so that its retry executes
+    #[command(after_help = "Example:\n  \
+        oncegate records release --cause quarantined --reason \"not in the ledger\" --dry-run")]
+    Release(release::ReleaseArgs),
     /// Resume requests that have a journal now, as after a fix
     #[command(after_help = "Example:\n  \
         oncegate records resume --all --step save --reason \"the fix is deployed\"")]
@@ -185,7 +189,13 @@ struct ResolveArgs {
     /// "reason" filled in; - reads standard input. --released and --reason set defaults. The
     /// verdicts are completed and released, and for stored responses corrected and forgotten
     #[arg(long, value_name = "FILE", conflicts_with_all = ["RecordSelector", "fence", "completed"])]
+    #[arg(conflicts_with = "approve")]
     file: Option<PathBuf>,
+    /// Write the rows that await a second approval to FILE, for another operator to apply
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["RecordSelector", "dry_run"])]
+    for_approval: Option<PathBuf>,
+    #[command(flatten)]
+    approval: ApprovalArgs,
     /// Report what would happen without changing any record
     #[arg(long)]
     dry_run: bool,
@@ -203,6 +213,8 @@ struct ForgetArgs {
     /// Why; recorded in the audit log
     #[arg(long)]
     reason: String,
+    #[command(flatten)]
+    approval: ApprovalArgs,
 }
 
 #[derive(Debug, Args)]
@@ -227,6 +239,7 @@ pub(super) fn run(args: &RecordsArgs) -> Result<(), CliError> {
             Ok(())
         }
         RecordsCommand::Resolve(args) => resolve(args),
+        RecordsCommand::Release(args) => release::run(args),
         RecordsCommand::Resume(args) => steer::run(args, "resume"),
         RecordsCommand::Pause(args) => steer::run(args, "pause"),
         RecordsCommand::Decide(args) => steer::decide(args),
@@ -239,11 +252,12 @@ pub(super) fn run(args: &RecordsArgs) -> Result<(), CliError> {
             let mut body = args.which.members();
             body.insert("fence".into(), args.fence.into());
             body.insert("reason".into(), args.reason.as_str().into());
+            body.extend(args.approval.member());
             let response = args.api.post("/v1/admin/records/forget", body)?;
             if args.api.json {
                 println!("{response}");
             } else if decode::<StateResponse<'_>>(&response)?.state == "pending_approval" {
-                println!("{PENDING}");
+                print_pending(&response);
             } else {
                 let ForgetResponse { free_in_ms, .. } = decode(&response)?;
                 println!("forgotten; the key is free in {free_in_ms} ms");
@@ -270,6 +284,7 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
     let mut body = args.which.members();
     body.insert("fence".into(), args.fence.into());
     body.insert("reason".into(), args.reason.as_deref().into());
+    body.extend(args.approval.member());
     if args.dry_run {
         body.insert("dry_run".into(), true.into());
     }
@@ -299,7 +314,7 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
         "pending_approval" if args.dry_run => {
             println!("dry run: the release would need another operator's approval")
         }
-        "pending_approval" => println!("{PENDING}"),
+        "pending_approval" => print_pending(&reply),
         _ if args.dry_run => println!("dry run: the record would be {state}"),
         _ => println!("{state}; the record's fence is now {fence}"),
     }

@@ -1,9 +1,11 @@
 //! `oncegate serve`: one node of a cluster, with or without a gateway.
 
 mod backup_key;
+mod edit;
 mod generated;
 mod operator_files;
 mod options;
+mod policy_file;
 mod redeploy;
 
 use std::net::{SocketAddr, TcpListener};
@@ -20,6 +22,7 @@ use tracing::Level;
 use tracing::field::display;
 
 use self::options::NodeArgs;
+use self::policy_file::PolicyFile;
 use self::redeploy::Deployment;
 use super::listen::bind_table;
 use super::{
@@ -30,6 +33,7 @@ use crate::auth::published;
 use crate::config::{GatewaySettings, Process, ProcessOptions};
 use crate::net::shutdown;
 use crate::net::tls::ServerFiles;
+use crate::server::client_gate::ClientGate;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, run_until_stopped};
 use crate::server::memory::MemoryPlan;
 use crate::server::open_files::{ConnectionLimits, Workload};
@@ -43,6 +47,10 @@ use crate::telemetry::{self, LogFormat};
 
 /// The delay before warning about a missing policy. A new cluster needs a moment to commit one.
 const POLICY_WAIT: Duration = Duration::from_secs(10);
+
+/// If it is set, only a new cluster uses the policy file of a node with `--config`. The chart sets
+/// it, because its hooks apply the policy.
+const FIRST_POLICY_ONLY: &str = "ONCEGATE_FIRST_POLICY_ONLY";
 
 /// The process file in the default command of the container image.
 const IMAGE_CONFIG: &str = "/etc/oncegate/oncegate.toml";
@@ -58,8 +66,8 @@ pub(super) struct ServeArgs {
     /// The process file, oncegate.toml
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The policy [env: ONCEGATE_POLICY]. A restart applies your edits. With --config, only a new
-    /// cluster reads it, and it defaults to the process file's "policy"
+    /// The policy [env: ONCEGATE_POLICY]. A restart applies your edits. With --config, it defaults
+    /// to the process file's "policy"
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
     #[command(flatten)]
@@ -89,8 +97,16 @@ struct Setup {
     peers: TcpListener,
     api: TcpListener,
     gateway: Option<TcpListener>,
-    /// `None` with `--config`.
-    deployment: Option<Deployment>,
+    edits: Edits,
+}
+
+/// How a node applies an edit of its policy file.
+enum Edits {
+    /// A node with flags starts only once the edit is active.
+    BeforeServing(Deployment),
+    /// A node with `--config` starts, and turns clients away until then.
+    WhileReplicating(PolicyFile),
+    Never,
 }
 
 impl Setup {
@@ -123,7 +139,13 @@ impl Setup {
         let api = bind_table(&options, "api", process.api.listen)?;
         let gateway = process.gateway.as_ref().map(|it| bind_table(&options, "gateway", it.listen));
         let (gateway, folder) = (gateway.transpose()?, folder(config));
-        Ok(Self { process, options, first, folder, peers, api, gateway, deployment: None })
+        let edits = match policy.zip(first.as_ref()) {
+            Some((file, first)) if variable(FIRST_POLICY_ONLY).is_none() => {
+                Edits::WhileReplicating(PolicyFile::new(file, &first.policy.text, &node.data_dir))
+            }
+            _ => Edits::Never,
+        };
+        Ok(Self { process, options, first, folder, peers, api, gateway, edits })
     }
 }
 
@@ -152,7 +174,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
 }
 
 fn run_node(setup: Setup, startup: Startup, idles_when_removed: bool) -> Result<(), CliError> {
-    let Setup { process, options, first, folder, peers, api, gateway, deployment } = setup;
+    let Setup { process, options, first, folder, peers, api, gateway, edits } = setup;
     backup_key::require(&process, &options)?;
     let memory = MemoryPlan::apply(process.gateway.as_ref(), &options);
     let tls = peer_tls(&process, true, &options)?;
@@ -186,7 +208,7 @@ fn run_node(setup: Setup, startup: Startup, idles_when_removed: bool) -> Result<
         folder,
         memory,
         options.into(),
-        deployment.as_ref(),
+        edits,
         startup,
     ));
     conclude(result, idle.map(|addr| (addr, process.api.tls)))
@@ -217,9 +239,14 @@ async fn serve(
     folder: PathBuf,
     memory: MemoryPlan,
     options: Arc<ProcessOptions>,
-    deployment: Option<&Deployment>,
+    edits: Edits,
     startup: Startup,
 ) -> Result<(), CliError> {
+    let (deployment, policy_file) = match edits {
+        Edits::BeforeServing(deployment) => (Some(deployment), None),
+        Edits::WhileReplicating(file) => (None, Some(file)),
+        Edits::Never => (None, None),
+    };
     let (id, first_policy) = (plan.config.id, plan.config.first_policy.clone());
     let api_addr = plan.api.listener.local_addr().ok().map(display);
     let gateway_addr = gateway.as_ref().and_then(|(it, _)| it.local_addr().ok()).map(display);
@@ -240,6 +267,7 @@ async fn serve(
         options,
         encryption,
         last_policy: None,
+        client_gate: policy_file.as_ref().map(PolicyFile::gate).unwrap_or_default(),
         gateway_serves: gateway.is_some().then(Default::default),
     };
     let data_dir = plan.config.data_dir.clone();
@@ -252,7 +280,7 @@ async fn serve(
     ephemeral::check(&data_dir, &client);
     let deployed = tokio::select! {
         () = signals.next() => None,
-        result = deploy(&client, deployment, first_policy, &shared) => Some(result),
+        result = deploy(&client, deployment.as_ref(), first_policy, &shared) => Some(result),
     };
     if !matches!(deployed, Some(Ok(()))) {
         edge.stop();
@@ -262,10 +290,15 @@ async fn serve(
     let front = match gateway {
         Some((listener, settings)) => {
             let port = BoundPort { listener, tls: settings.tls.clone() };
-            Some(HostedGateway::start(client, port, settings, &shared)?)
+            Some(HostedGateway::start(client.clone(), port, settings, &shared)?)
         }
         None => None,
     };
+    if let Some(file) = policy_file {
+        let mut listeners = vec![nodes[0].api_policy.clone()];
+        listeners.extend(front.as_ref().map(|front| front.version.clone()));
+        tokio::spawn(file.follow(shared.backend(client), shared.clone(), listeners));
+    }
     if let Some(warning) = telemetry::build::speed_warning() {
         tracing::warn!("{warning}");
     }
@@ -287,15 +320,22 @@ async fn deploy(
         Box::pin(deployment.apply(client, context)).await?;
     }
     match first.filter(|_| deployment.is_none_or(Deployment::has_policy_file)) {
-        Some(first) => tokio::spawn(warn_if_policy_differs(client.meta(), first)),
+        Some(first) => {
+            tokio::spawn(warn_if_policy_differs(client.meta(), first, context.client_gate.clone()))
+        }
         None => tokio::spawn(warn_if_no_policy(client.meta())),
     };
     Ok(())
 }
 
-/// Warns if the policy file differs from the active policy, since an operator may expect a restart
-/// to apply it.
-async fn warn_if_policy_differs(mut metadata: watch::Receiver<Arc<Meta>>, first: PolicyDocument) {
+/// Warns if the node serves a policy that differs from its file, which is then outdated or has no
+/// saved copy to show an edit.
+async fn warn_if_policy_differs(
+    mut metadata: watch::Receiver<Arc<Meta>>,
+    first: PolicyDocument,
+    gate: ClientGate,
+) {
+    gate.opened().await;
     let Ok(meta) = metadata.wait_for(|meta| meta.policy.is_some()).await else { return };
     let another = meta.policy.as_ref().filter(|policy| policy.text != first.text);
     if let Some(policy) = another {
@@ -303,8 +343,8 @@ async fn warn_if_policy_differs(mut metadata: watch::Receiver<Arc<Meta>>, first:
         tracing::warn!(
             version,
             author,
-            "the --policy file differs from the active policy and is ignored; run `oncegate policy \
-             check` before you apply it, because an outdated file can bring back a revoked key"
+            "the --policy file differs from the active policy and is ignored; if it has an edit of \
+             yours, run `oncegate policy apply`"
         );
     }
 }

@@ -6,6 +6,7 @@ use futures_util::FutureExt;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{Method, StatusCode};
 
+use super::client_gate::ClientGate;
 use super::runtime::LoadedPolicy;
 use crate::api::health::{ALIVE, PATH, fails_for_upstream, policy_fault};
 use crate::net::listener::Routes;
@@ -15,11 +16,17 @@ use crate::service::backend::Store;
 const PREFIX: &str = "/.well-known/oncegate";
 
 /// Serves the endpoints in front of `gateway`. They give no reason, which could name private hosts.
-pub(super) fn wrap(gateway: Routes, backend: Store, policy: LoadedPolicy) -> Routes {
+pub(super) fn wrap(
+    gateway: Routes,
+    backend: Store,
+    policy: LoadedPolicy,
+    gate: ClientGate,
+) -> Routes {
     Routes::new(move |request| {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let (status, body) = match request.uri().path().strip_prefix(PREFIX).filter(|_| is_read) {
             Some(PATH) => (StatusCode::OK, ALIVE),
+            Some("/readyz" | "/readyz/traffic") if !gate.is_open() => readiness(false),
             Some("/readyz") => readiness(is_ready(&backend, &policy)),
             Some("/readyz/traffic") => readiness(
                 takes_traffic(&backend, &policy) && !fails_for_upstream(&backend, request.uri()),

@@ -15,6 +15,7 @@ use tokio::net::TcpSocket;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
+use super::client_gate::ClientGate;
 use super::event_streams::EventStreams;
 use super::memory::MemoryPlan;
 use super::open_files::ConnectionLimits;
@@ -44,7 +45,7 @@ pub(crate) const STARTUP_WAIT: Duration = Duration::from_secs(5);
 const ACCEPT_QUEUE: u32 = 4096;
 
 /// The version of the policy that a listener serves.
-type PolicyVersion = watch::Receiver<u64>;
+pub(crate) type PolicyVersion = watch::Receiver<u64>;
 
 /// The policy that the API serves, once it has one.
 pub(crate) type LoadedPolicy = watch::Receiver<Option<Arc<Policy>>>;
@@ -52,7 +53,7 @@ pub(crate) type LoadedPolicy = watch::Receiver<Option<Arc<Policy>>>;
 /// A node and its control thread. Its shards run on engine threads, its API on HTTP threads.
 pub(crate) struct HostedNode {
     client: Client,
-    api_policy: PolicyVersion,
+    pub(crate) api_policy: PolicyVersion,
     stopper: Stopper,
     thread: JoinHandle<()>,
     ended: oneshot::Receiver<NodeExit>,
@@ -102,6 +103,7 @@ pub(crate) struct ProcessContext {
     pub(crate) gateway_serves: Option<watch::Sender<bool>>,
     /// `None` in a node, whose data directory has the policy.
     pub(crate) last_policy: Option<LastPolicy>,
+    pub(crate) client_gate: ClientGate,
 }
 
 impl ProcessContext {
@@ -227,6 +229,7 @@ impl HostedNode {
 /// A running gateway.
 pub(crate) struct HostedGateway {
     pub(crate) policy: LoadedPolicy,
+    pub(crate) version: PolicyVersion,
     /// The gateway for the latest policy, or `None` until one is loaded.
     pub(super) gateway: watch::Receiver<gateway::background::Active>,
     pub(super) client: Client,
@@ -296,7 +299,9 @@ impl HostedGateway {
             }
             tokio::spawn(last.keep(backend.meta()));
         }
-        let router = reloadable.routes(backend.meta());
+        let version = reloadable.version();
+        let gate = context.client_gate.clone();
+        let router = gate.guard_gateway(reloadable.routes(backend.meta()), &backend);
         let router = request_log::wrap(router, Listener::Gateway, backend.clone());
         let event_streams = EventStreams::default();
         let router = event_streams.wrap(router);
@@ -307,18 +312,24 @@ impl HostedGateway {
         } else {
             context.options.startup_wait
         };
-        let router = public_health::wrap(router, backend.clone(), active.clone());
+        let router = public_health::wrap(router, backend.clone(), active.clone(), gate.clone());
         let takes_traffic = {
             let backend = backend.clone();
             let active = active.clone();
-            move || public_health::takes_traffic(&backend, &active)
+            let gate = gate.clone();
+            move || gate.is_open() && public_health::takes_traffic(&backend, &active)
         };
         tokio::spawn(service_checks::run(client.clone(), checked, takes_traffic, edge.clone()));
         let policy = active.clone();
         let (sender, gateway) = watch::channel(None);
         tokio::spawn(gateway::background::run(gateway.clone(), edge.clone()));
         let served = tokio::spawn(async move {
-            drop(tokio::time::timeout(wait, active.wait_for(Option::is_some)).await);
+            let can_serve = async {
+                drop(active.wait_for(Option::is_some).await);
+                gate.opened().await;
+            };
+            // After the wait, requests are refused instead.
+            let _ = tokio::time::timeout(wait, can_serve).await;
             listener::serve_routes(listener, router, edge, finish_within).await
         });
         tokio::spawn(watch_policy(backend.clone(), folder, move |policy, version| {
@@ -335,7 +346,7 @@ impl HostedGateway {
                 serves.send_replace(true);
             }
         }));
-        Ok(Self { gateway, policy, client, served, finish_within, socket, event_streams })
+        Ok(Self { gateway, policy, version, client, served, finish_within, socket, event_streams })
     }
 
     /// Waits until the first policy is loaded, or the backend stops.
@@ -373,12 +384,12 @@ fn reloading_api(
     tokio::spawn(audit::retention::run(client.clone(), retention));
     tokio::spawn(quarantine::upkeep::run(client.clone(), policy.clone(), context.edge.clone()));
     tokio::spawn(next::monitor::run(client.clone(), policy.clone(), context.edge.clone()));
-    tokio::spawn(report_status(backend.clone(), policy.clone(), context.edge.clone()));
+    tokio::spawn(report_status(backend.clone(), policy.clone(), context.clone()));
     tokio::spawn(compare_traffic(client, policy.clone(), context.clone()));
     let reloadable = ReloadableRouter::new(api::without_policy(backend.clone(), metrics.clone()));
     crate::problem::register_metrics();
-    let router =
-        request_log::wrap(reloadable.routes(backend.meta()), Listener::Api, backend.clone());
+    let router = context.client_gate.guard_api(reloadable.routes(backend.meta()));
+    let router = request_log::wrap(router, Listener::Api, backend.clone());
     let reconciler =
         reconciler::spawn(backend.clone(), &context.options.reconciler, context.edge.clone());
     let mut process = api::ProcessState::new(&context.options);
@@ -401,8 +412,12 @@ fn reloading_api(
 }
 
 /// Gives systemd the answer of `/readyz` as the status line.
-async fn report_status(backend: Store, policy: LoadedPolicy, edge: Stop) {
+async fn report_status(backend: Store, policy: LoadedPolicy, context: ProcessContext) {
+    let ProcessContext { client_gate, edge, .. } = context;
     let readiness = move || {
+        if let Some(reason) = client_gate.reason() {
+            return Readiness::NotReady(reason);
+        }
         let policy = policy.borrow().clone();
         match policy {
             Some(it) => api::health::policy_fault(&backend.under_policy(&it), &it)
@@ -421,7 +436,10 @@ async fn compare_traffic(client: Client, policy: LoadedPolicy, mut context: Proc
     let backend = context.backend(client.clone());
     let has_fault = || {
         let policy = policy.borrow().clone();
-        policy.is_none_or(|it| api::health::policy_fault(&backend.under_policy(&it), &it).is_some())
+        !context.client_gate.is_open()
+            || policy.is_none_or(|it| {
+                api::health::policy_fault(&backend.under_policy(&it), &it).is_some()
+            })
     };
     tokio::select! {
         _ = client.compare_traffic(context.gateway_serves.is_some(), has_fault) => {}

@@ -18,6 +18,7 @@ mod progress;
 mod reload;
 mod restore;
 pub(crate) mod retry;
+mod revival;
 mod sets;
 mod settings;
 pub(crate) mod since_backup;
@@ -39,4 +40,5 @@ pub(crate) use reload::{PolicyApplied, ReloadableRouter, watch_policy};
 pub(crate) use restore::{
     AUTHOR as RESTORE_AUTHOR, PolicyCheck, PolicyChoice, Regions, RestoreError, RestorePolicy,
 };
+pub(crate) use revival::is_earlier_version;
 pub(crate) use sets::reshard;

@@ -18,7 +18,7 @@
 //!
 //! - `endings`: is an operation open, even if it has been renamed since it was opened?
 //! - `escapes`: would a policy change move requests from a closed part to an open part?
-//! - `held`: which held payments does an operator release by ending the quarantine?
+//! - `held`: which held keys does an operator release by ending the quarantine, and which stay?
 //! - `outlook`: what decides each operation's unknown keys, and until when?
 //! - `sender`: could a held key belong to a different caller than the lost request did?
 //! - `upkeep`: when does the quarantine end by itself, and who releases the held keys?
@@ -45,7 +45,7 @@ use protocol::{Millis, RecordName, Timestamp};
 
 use self::endings::{EndedBy, Endings};
 pub(crate) use self::escapes::Escapes;
-pub(crate) use self::held::{HeldPayment, HeldPayments};
+pub(crate) use self::held::HeldPayments;
 pub(crate) use self::outlook::{Decider, Outlook, Times};
 pub(crate) use self::sender::is_sender_unproven;
 use super::backend::Store;
@@ -101,8 +101,10 @@ pub(super) fn rule_under(
         let restored_at = restored_at(quarantine, clock);
         let ended = Endings { quarantine, scopes, policy }.of(tenant, operation, &route.name);
         // After an operator's ending, a claim releases its own held key, unless the operation has a
-        // reconciler. With a reconciler, `upkeep` releases the key once no lookup remains.
-        let frees = ended == Some(EndedBy::Operator) && operation.reconcile.is_none();
+        // reconciler. With a reconciler, `upkeep` releases the key once no lookup remains. A held
+        // payment may be the retry of a lost one, so it always needs a decision of its own.
+        let frees =
+            ended == Some(EndedBy::Operator) && operation.reconcile.is_none() && !operation.money;
         // `HoldUntilDecided` and `ExemptUnlessHeld` need the feature version `ENVELOPES`. Before
         // that version, every ending gives `Exempt`, which releases the key despite a reconciler.
         match (ended, store.supports(ENVELOPES)) {

@@ -93,8 +93,8 @@ fn not_replayable(response: &StoredResponse) -> Problem {
     let mut problem = Problem::new(
         Code::ResponseNotReplayable,
         "the request was executed; its response was not kept (this route keeps none, or it was too \
-         large, too slow, erased, an error page while storage was short, or imported without its \
-         request), and cannot be replayed",
+         large, too slow, erased, an error page while storage was short, imported without its \
+         request, or lost in a restore), and cannot be replayed",
     )
     .member("status_of_response", response.status);
     if let StoredBody::Measured(measure) = &response.body {

@@ -4,6 +4,7 @@ pub(crate) mod first_policy;
 pub(crate) mod from_openapi;
 pub(crate) mod namings;
 pub(crate) mod policies;
+mod policy_files;
 pub(crate) mod policy_init;
 pub(crate) mod policy_tools;
 pub(crate) mod process_file;

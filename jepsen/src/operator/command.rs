@@ -41,12 +41,23 @@ pub(super) async fn submit(
             let file = cluster.folder.join("next-policy.toml");
             let written = std::fs::write(&file, policy(guests));
             written.map_err(|error| format!("{}: {error}", file.display()))?;
-            return run(cluster, at, &["policy", "apply", &file.display().to_string()]).await;
+            return apply_policy(cluster, at, &file.display().to_string()).await;
         }
     };
     let mut args = vec!["cluster", call];
     args.extend(arguments.split(' '));
     run(cluster, at, &args).await
+}
+
+/// A guest who returns needs a flag, which earlier releases lack.
+async fn apply_policy(cluster: &Cluster, at: u8, file: &str) -> Result<ChangeResponse, String> {
+    const CONSENT: &str = "--revive-credentials";
+    match run(cluster, at, &["policy", "apply", file]).await? {
+        ChangeResponse::No(why) if why.contains(CONSENT) => {
+            run(cluster, at, &["policy", "apply", file, CONSENT]).await
+        }
+        response => Ok(response),
+    }
 }
 
 async fn run(cluster: &Cluster, at: u8, args: &[&str]) -> Result<ChangeResponse, String> {

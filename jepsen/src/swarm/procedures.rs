@@ -36,10 +36,10 @@ impl World {
         let (wanted, patience) = (next.render(&self.plan, self.api), Patience::new());
         let mut active = self.insist("policy", None).await?;
         let replaced = active["version"].as_u64().unwrap_or_default();
+        let mut body = json!({ "policy": wanted, "rollback_to": rollback_to });
         while active["policy"] != wanted {
             // `base` keeps a call that timed out from overwriting a later change.
-            let base = &active["version"];
-            let body = json!({ "policy": wanted, "base": base, "rollback_to": rollback_to });
+            body["base"] = active["version"].clone();
             let decision = self.admin("policy", Some(&body)).await?;
             self.heal().await?;
             match decision {
@@ -47,6 +47,10 @@ impl World {
                 Err(refusal) if refusal.to_string().contains(GIVES_UP) => {
                     self.skipped = true;
                     return Ok(());
+                }
+                // Earlier releases lack this field, so it is sent only on demand.
+                Err(refusal) if refusal.to_string().contains("--revive-credentials") => {
+                    body["revive_credentials"] = true.into();
                 }
                 Ok(reply) | Err(reply) => patience.wait(&format!("policy: {reply}")).await?,
             }

@@ -116,6 +116,10 @@ impl World {
             ledger.entries.iter_mut().filter(|entry| describes(record, &entry.intent));
         let entry =
             matches.next().filter(|entry| entry.running == 0 && matches.next().is_none())?;
+        // A completion would store no receipt, so such a key is left to the import.
+        if record["sender_unproven"] == true && !entry.effects.is_empty() {
+            return None;
+        }
         Some(if entry.effects.is_empty() {
             json!({ "verdict": "released" })
         } else {

@@ -48,6 +48,9 @@ pub(crate) struct AcceptDatabaseBody {
     pub(crate) database: Option<String>,
     /// Recorded in the audit log.
     pub(crate) reason: String,
+    /// The `id` of the pending request that this call approves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) approves: Option<String>,
     /// Reports what would be accepted, and changes nothing.
     #[serde(default)]
     pub(crate) dry_run: bool,
@@ -256,7 +259,12 @@ impl AcceptDatabaseBody {
             return Err(Problem::new(Code::StateConflict, detail));
         };
         let subject = json!([self.operation, self.tenant, self.database, databases]).to_string();
-        let proposal = Proposal::new(ApprovalAction::Accept, oldest.fence.as_number(), reason);
+        let proposal = Proposal::new(
+            ApprovalAction::Accept,
+            oldest.fence.as_number(),
+            reason,
+            self.approves.as_deref(),
+        );
         proposal.review_beside(api, call, &named(call.policy, oldest.name.clone())?, &subject).await
     }
 

@@ -4,12 +4,18 @@
 //! The first operator's request is imported as a record of its own, so it is durable, readable from
 //! every process, and expires by retention. Its name derives from the target's name, fence and
 //! action. It therefore applies to one state of one record, and needs no cleanup after use.
+//!
+//! An approval names its request by ID. Suppose that it only repeated the action, and that two
+//! colleagues approved a request that had just been withdrawn. The first would then make a new
+//! request, and the second would approve that.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::StatusCode;
 use protocol::fingerprint::Fingerprint;
 use protocol::internal::command::Import;
@@ -39,6 +45,8 @@ use crate::service::submit;
 /// How long a request can be approved.
 const VALIDITY: Millis = Millis::from_secs(24 * 3600);
 
+const ID_BYTES: usize = 9;
+
 /// An action that needs approval. The numbers are part of stored names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -58,6 +66,9 @@ pub(super) enum ApprovalAction {
 /// The first operator's request.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub(crate) struct PendingApproval {
+    /// What a second operator sends as `approves`.
+    #[serde(default)]
+    id: String,
     action: ApprovalAction,
     by: String,
     reason: String,
@@ -101,6 +112,8 @@ pub(super) struct Proposal<'a> {
     pub(super) action: ApprovalAction,
     pub(super) fence: u64,
     pub(super) reason: &'a str,
+    /// The ID of the request that the operator means to approve.
+    pub(super) approves: Option<&'a str>,
     pub(super) force: bool,
     pub(super) new_key: bool,
     pub(super) abandon: bool,
@@ -127,14 +140,32 @@ pub(crate) struct RejectBody {
     pub(crate) reason: String,
 }
 
+impl PendingApproval {
+    /// The refusal of another operator's call that repeats this request without naming it.
+    fn needs_naming(&self) -> Problem {
+        let Self { id, by, reason, .. } = self;
+        let detail = format!(
+            "{by} has already requested this ({reason}); to approve that request, set \
+             \"approves\" (--approve) to {id}"
+        );
+        Problem::new(Code::StateConflict, detail).member("pending_approval", json!(self))
+    }
+}
+
 impl<'a> Proposal<'a> {
     /// A proposal without any option.
-    pub(super) fn new(action: ApprovalAction, fence: u64, reason: &'a str) -> Self {
+    pub(super) fn new(
+        action: ApprovalAction,
+        fence: u64,
+        reason: &'a str,
+        approves: Option<&'a str>,
+    ) -> Self {
         let (force, new_key, abandon, dry_run) = (false, false, false, false);
         Self {
             action,
             fence,
             reason,
+            approves,
             force,
             new_key,
             abandon,
@@ -144,7 +175,7 @@ impl<'a> Proposal<'a> {
         }
     }
 
-    /// Stores the proposal, or approves it if another operator made it first.
+    /// Stores the proposal, or approves the other operator's request that it names.
     pub(super) async fn review(
         &self,
         api: &Api,
@@ -152,7 +183,7 @@ impl<'a> Proposal<'a> {
         target: &Target<'_>,
     ) -> Result<Review, Problem> {
         let backend = &api.backend;
-        if !target.matched.settings.second_approval {
+        if !target.matched.settings.second_approval && self.approves.is_none() {
             return Ok(Review::Approved(self.reason.to_owned(), None));
         }
         let slot = Slot::read(backend, target, call.deadline).await?;
@@ -201,11 +232,17 @@ impl<'a> Proposal<'a> {
         slot: Slot,
     ) -> Result<Review, Problem> {
         let backend = &api.backend;
-        let StoredRequest { request, user, response } =
-            match slot.load(backend, call.deadline).await? {
-                Some((_, stored)) => stored,
-                None => self.store(backend, call, target, &slot).await?,
-            };
+        let pending = slot.load(backend, call.deadline).await?.map(|(_, stored)| stored);
+        let StoredRequest { request, user, response } = match (pending, self.approves) {
+            (None, None) => self.store(backend, call, target, &slot).await?,
+            (Some(stored), named) if named.is_none_or(|id| id == stored.request.id) => stored,
+            _ => {
+                return Err(conflict(
+                    "the request that you approve no longer awaits approval, because it was \
+                     withdrawn, rejected or has expired; nothing was changed",
+                ));
+            }
+        };
         self.require_same(&request, response)?;
         if call.admin.is_same(&request.by, user.as_ref()) {
             if !self.dry_run {
@@ -214,6 +251,9 @@ impl<'a> Proposal<'a> {
             let (fence, pending_approval) = (self.fence, Some(request));
             let state = ApprovalState { state: "pending_approval", fence, pending_approval };
             return Ok(Review::Pending((StatusCode::ACCEPTED, rendered(&state)).into_response()));
+        }
+        if self.approves.is_none() {
+            return Err(request.needs_naming());
         }
         let PendingApproval { by, reason, .. } = request;
         if !api.admins.is_operator(&by, user.as_ref(), &target.scope.tenant) {
@@ -232,7 +272,7 @@ impl<'a> Proposal<'a> {
             || (request.abandon, &request.finding) != (self.abandon, &self.finding)
         {
             return Err(conflict(
-                "another decision or response awaits approval; repeat exactly that, or reject it",
+                "another decision or response awaits approval; approve exactly that, or reject it",
             ));
         }
         if self.force && !request.force {
@@ -264,6 +304,7 @@ impl<'a> Proposal<'a> {
     ) -> Result<StoredRequest, Problem> {
         let now = backend.time();
         let request = PendingApproval {
+            id: slot.request_id(&call.admin.name, &time(now)),
             action: self.action,
             by: call.admin.name.clone(),
             reason: self.reason.to_owned(),
@@ -342,6 +383,13 @@ impl Slot {
         Self { name, action, fence }
     }
 
+    /// The ID of the request that `by` has made at the time `at`. It is derived, so that a request
+    /// which an earlier release has stored has one too.
+    fn request_id(&self, by: &str, at: &str) -> String {
+        let digest = Sha256::digest([self.name.as_bytes(), at.as_bytes(), by.as_bytes()].concat());
+        format!("req_{}", URL_SAFE_NO_PAD.encode(&digest[..ID_BYTES]))
+    }
+
     fn describe(&self, entry: Entry, action: ApprovalAction) -> Entry {
         entry.detail("request", json!(action)).detail("fence", self.fence)
     }
@@ -369,7 +417,11 @@ impl Slot {
             && let record::State::Done { revisions, .. } = &generation.state
             && let Some(StoredBody::Whole(body)) = revisions.first().map(|it| &it.response.body)
         {
-            return Ok(serde_json::from_slice(body).ok().map(|it| (generation.fence, it)));
+            let Ok(mut stored) = serde_json::from_slice::<StoredRequest>(body) else {
+                return Ok(None);
+            };
+            stored.request.id = self.request_id(&stored.request.by, &stored.request.at);
+            return Ok(Some((generation.fence, stored)));
         }
         Ok(None)
     }

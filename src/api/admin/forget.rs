@@ -32,6 +32,8 @@ struct ForgetBody<'a> {
     fence: u64,
     #[serde(borrow)]
     reason: Cow<'a, str>,
+    /// The `id` of the pending request that this call approves.
+    approves: Option<String>,
     /// Checks the request against the record without changing it.
     #[serde(default)]
     dry_run: bool,
@@ -67,13 +69,14 @@ pub(in crate::api) async fn forget(
     let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
     let body: ForgetBody<'_> = extract::body(&call.body)?;
     let ForgetBody { record, tenant, credential, operation, key, sub_account, .. } = body;
-    let ForgetBody { fence, reason, dry_run, .. } = body;
+    let ForgetBody { fence, reason, approves, dry_run, .. } = body;
     let reason = reason_of(&reason)?;
     let mut target = RecordSelector { record, tenant, credential, operation, key, sub_account }
         .find(&api, &call.admin)
         .await?;
     target.learn_operation(call.policy, &api.backend, call.deadline).await?;
-    let proposal = Proposal { dry_run, ..Proposal::new(ApprovalAction::Forget, fence, reason) };
+    let proposal = Proposal::new(ApprovalAction::Forget, fence, reason, approves.as_deref());
+    let proposal = Proposal { dry_run, ..proposal };
     let (reason, requested_by) = match proposal.review(&api, &call, &target).await? {
         Review::Approved(reason, by) => (reason, by),
         Review::Pending(response) => return Ok(response),

@@ -37,6 +37,9 @@ pub(crate) struct PolicyBody {
     /// Whether keys whose names change may run again.
     #[serde(default)]
     pub(crate) abandon_old_names: bool,
+    /// Whether credentials or other access that an earlier version gave may come back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) revive_credentials: bool,
     /// Whether this is a dry run.
     #[serde(default)]
     pub(crate) check: bool,
@@ -189,6 +192,7 @@ pub(in crate::api) async fn apply_policy(
         author: admin.name.clone(),
         base: body.base,
         abandon_old_names: body.abandon_old_names,
+        revive_credentials: body.revive_credentials,
         check: body.check,
         from_backup: None,
         backup_namings: Default::default(),
@@ -246,6 +250,8 @@ pub(super) fn apply_problem(error: ApplyError) -> Problem {
         | ApplyError::UnreadableNamings(_)
         | ApplyError::RestoredKeys(_)
         | ApplyError::RestoredCallers(_)
+        | ApplyError::RenamedPayments(_)
+        | ApplyError::RevivedAccess(_)
         | ApplyError::OldNames(_) => {
             Problem::new(Code::StateConflict, detail).with_executed(Executed::No)
         }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use cluster::features::ENVELOPES;
+use cluster::features::{ENVELOPES, KEPT_PAYMENTS};
 use cluster::meta::{Change, ENDED_SCOPES_MAX, EndedScope, Quarantine, QuarantineEnd, Refusal};
 use futures_util::future::try_join_all;
 use protocol::Timestamp;
@@ -38,7 +38,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// How long to wait for a shard. These calls must respond even if one has no leader.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long `end-quarantine` may look for the `money` keys that it is about to free.
+/// How long `end-quarantine` may count the held `money` keys.
 const HELD_KEYS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The body of `end-quarantine`.
@@ -69,9 +69,9 @@ pub(crate) struct EndQuarantineResponse<'a> {
     /// The selected operations that stay in quarantine, because they decide their keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) continues: Vec<OutlookView>,
-    /// The held keys of `money` operations that are free now. A retry of one executes.
+    /// The held keys of `money` operations in all tenants. Each stays blocked until it is resolved.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) freed_money_keys: Option<HeldKeysView>,
+    pub(crate) held_money_keys: Option<HeldKeysView>,
 }
 
 /// The quarantine of one operation.
@@ -122,7 +122,7 @@ pub(crate) struct QuarantineView<'a> {
     /// The operations that are still in quarantine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) operations: Vec<OutlookView>,
-    /// The held keys of `money` operations, which an end of the quarantine would free.
+    /// The held keys of `money` operations, which stay blocked until they are resolved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held_money_keys: Option<HeldKeysView>,
 }
@@ -149,9 +149,9 @@ impl<'a> QuarantineView<'a> {
         let (backend, ended) = (&api.backend, quarantine.ended.as_ref());
         let known_until = if ended.is_none() { known_until(backend).await } else { None };
         let scopes = backend.with_quarantine(|_, scopes| scopes.to_vec());
-        let held = held_payments(api, quarantine, SHARD_TIMEOUT).await;
+        let held = if ended.is_none() { held_payments(api, SHARD_TIMEOUT).await } else { None };
         Self {
-            held_money_keys: held.as_ref().and_then(HeldKeysView::counted),
+            held_money_keys: held,
             ended_for: scopes.into_iter().flatten().map(EndedScopeView::from).collect(),
             since: time(quarantine.since),
             backup_at: time(quarantine.backup_at),
@@ -201,8 +201,13 @@ pub(in crate::api) async fn end_quarantine(
         require_drained(&api.backend, call.policy, quarantine)?;
     }
 
-    // Once the quarantine has ended, these records are gone.
-    let mut held = held_payments(&api, quarantine, HELD_KEYS_TIMEOUT).await;
+    let held_money_keys = held_payments(&api, HELD_KEYS_TIMEOUT).await;
+    if held_money_keys.is_some() && !api.backend.supports(KEPT_PAYMENTS) {
+        return Err(conflict(
+            "a member of an earlier release would release the held money keys; resolve them \
+             first, or upgrade every node and gateway",
+        ));
+    }
     let deadline = Instant::now() + SUBMIT_TIMEOUT;
 
     let (ended, continues): (Vec<_>, Vec<_>) =
@@ -221,9 +226,6 @@ pub(in crate::api) async fn end_quarantine(
         end_scopes(&api, scopes, deadline).await?;
     }
 
-    if let Some(held) = &mut held {
-        held.retain_freed(&api.backend, &api.policy);
-    }
     let state = if is_whole { "open" } else { "partly_open" };
     Ok(rendered(&EndQuarantineResponse {
         state,
@@ -231,20 +233,15 @@ pub(in crate::api) async fn end_quarantine(
         reason,
         known_until: known_until.map(known_time),
         continues: OutlookView::list(continues),
-        freed_money_keys: held.and_then(HeldKeysView::listed),
+        held_money_keys,
     }))
 }
 
-/// `None` if the quarantine has ended, or the policy has no `money`.
-async fn held_payments<'a>(
-    api: &'a Api,
-    quarantine: &Quarantine,
-    timeout: Duration,
-) -> Option<HeldPayments<'a>> {
-    if quarantine.ended.is_some() || !api.policy.with_unlisted().any(|it| it.money) {
+async fn held_payments(api: &Api, timeout: Duration) -> Option<HeldKeysView> {
+    if !api.policy.with_unlisted().any(|it| it.money) {
         return None;
     }
-    Some(HeldPayments::find(&api.backend, &api.policy, Instant::now() + timeout).await)
+    HeldKeysView::of(&HeldPayments::find(&api.backend, &api.policy, Instant::now() + timeout).await)
 }
 
 async fn remaining(api: &Api, tenant: &str, quarantine: &Quarantine) -> Vec<Outlook> {

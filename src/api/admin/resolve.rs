@@ -62,6 +62,8 @@ struct ResolveBody<'a> {
     /// rejection that keeps its journal. The next request gets a new journal.
     #[serde(default)]
     abandon: bool,
+    /// The `id` of the pending request that this call approves.
+    approves: Option<String>,
     /// Checks the request against the record without changing it.
     #[serde(default)]
     dry_run: bool,
@@ -79,7 +81,7 @@ pub(crate) struct ResolveResponse<'a> {
     /// Who acts next, unless the request has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next: Option<NextView>,
-    /// Set if the completion may give the response to a stranger.
+    /// Set if only the status is stored, because a stranger may have sent the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) warning: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -117,7 +119,7 @@ pub(in crate::api) async fn resolve(
     if corrects && !api.backend.supports(RELEASE_0_5) {
         return Err(Problem::unavailable("corrections need every member to run 0.5.0 or later"));
     }
-    let verdict = read_verdict(&verdict, response, new_key, &target)?;
+    let mut verdict = read_verdict(&verdict, response, new_key, &target)?;
     let (mut reason, mut requested_by) = (reason_of(&reason)?.to_owned(), None);
     let (action, response) = match &verdict {
         Verdict::Released(_) => (Some(ApprovalAction::Release), None),
@@ -135,7 +137,7 @@ pub(in crate::api) async fn resolve(
         if !force && !corrects {
             refuse_pending(&api.backend, &call, &target).await?;
         }
-        let plain = Proposal::new(action, fence, &reason);
+        let plain = Proposal::new(action, fence, &reason, body.approves.as_deref());
         let proposal = Proposal { force, new_key, abandon, response, dry_run, ..plain };
         match proposal.review(&api, &call, &target).await? {
             Review::Approved(with_request, by) => (reason, requested_by) = (with_request, by),
@@ -144,7 +146,11 @@ pub(in crate::api) async fn resolve(
     }
     let sender_unproven =
         completes && sender::find_unproven(&api.backend, &call, &target.name).await?;
-    let warning = sender_unproven.then(|| sender::WARNING.to_owned());
+    let is_withheld = match &mut verdict {
+        Verdict::Completed(response) if sender_unproven => sender::withhold_content(response),
+        _ => false,
+    };
+    let warning = is_withheld.then(|| sender::WARNING.to_owned());
     let decision = AdminDecision { verdict, corrects, reason: &reason, force, handover };
     let (state, seen) = (decision.word(), Fence::from_number(fence));
     let next = match stays_queued {

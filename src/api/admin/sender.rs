@@ -1,10 +1,11 @@
-//! Warns operators of the held keys that a stranger may have sent first.
+//! Keeps an operator's response from a stranger who may have sent a held key first.
 //!
-//! An import names the lost request and its caller, and so is safe. A completion is the operator's
-//! declaration that this caller and the key's first sender are the same.
+//! A completion goes to the key's first sender, whoever that is, so it stores only the status. An
+//! import names the lost request and its caller, and so may store the whole response.
 
 use protocol::RecordName;
 use protocol::internal::Record;
+use protocol::response::{StoredBody, StoredResponse};
 
 use super::Call;
 use crate::config::Policy;
@@ -15,14 +16,23 @@ use crate::service::quarantine::is_sender_unproven;
 /// The advice on such a record, once it waits for an operator.
 pub(super) const ADVICE: &str = "The lost cluster may have executed a request with this key, and \
     a stranger may have sent it first since. Check upstream. If the request executed, import it, \
-    or complete it with a response that holds nothing private, because the first sender receives \
-    that response. Otherwise release it, or finish the restore.";
+    or complete it, which stores no body. Otherwise release it.";
 
-/// Accompanies the completion of such a record.
-pub(super) const WARNING: &str = "this key's first sender since the restore receives the response, \
-    and may be a stranger. If the response holds anything private, use `oncegate records import` \
-    instead, or correct the response if the key is completed already. Do not forget the key, \
-    because it would execute again";
+/// Accompanies a completion that has lost its content.
+pub(super) const WARNING: &str = "only the status is stored, because this key's first sender since \
+    the restore may be a stranger. Retries get response-not-replayable. To give the owner the \
+    whole response, use `oncegate records import`";
+
+/// Removes the headers and the body, and returns whether there were any.
+pub(super) fn withhold_content(response: &mut StoredResponse) -> bool {
+    let has_content =
+        !response.headers.is_empty() || response.body != StoredBody::Whole(Vec::new());
+    if has_content {
+        response.headers.clear();
+        response.body = StoredBody::Omitted;
+    }
+    has_content
+}
 
 pub(super) fn is_unproven(policy: &Policy, name: &RecordName, record: &Record) -> bool {
     matches!(record, Record::Live(generation) if is_sender_unproven(policy, name, generation))

@@ -38,6 +38,9 @@ pub(crate) struct SteerBody {
     /// Resumes a request even if that may execute it twice, as after a restore.
     #[serde(default)]
     pub(crate) force: bool,
+    /// The `id` of the pending request that this call approves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) approves: Option<String>,
 }
 
 /// The body of `decide`.
@@ -62,6 +65,9 @@ pub(crate) struct DecideBody {
     pub(crate) process_ended: bool,
     /// Recorded in the audit log.
     pub(crate) reason: String,
+    /// The `id` of the pending request that this call approves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) approves: Option<String>,
 }
 
 /// The result of `resume`, `pause` and `decide`.
@@ -93,7 +99,7 @@ pub(in crate::api) async fn resume(
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
-    let SteerBody { record, mut reason, force } = extract::body(&call.body)?;
+    let SteerBody { record, mut reason, force, approves } = extract::body(&call.body)?;
     let (found, mut requested_by) = (Found::read(&api, &call, &record).await?, None);
     let generation = found.record.generation();
     let journal = generation.and_then(|generation| generation.journal.as_deref());
@@ -107,7 +113,8 @@ pub(in crate::api) async fn resume(
             return Err(Problem::new(Code::StateConflict, detail));
         }
         let fence = found.check(&Steering::Resume)?.as_number();
-        let proposal = Proposal::new(ApprovalAction::Resume, fence, reason_of(&reason)?);
+        let proposal =
+            Proposal::new(ApprovalAction::Resume, fence, reason_of(&reason)?, approves.as_deref());
         let review = Proposal { force, ..proposal }.review(&api, &call, &found.target).await?;
         match review {
             Review::Approved(with_request, by) => (reason, requested_by) = (with_request, by),
@@ -168,7 +175,8 @@ pub(in crate::api) async fn decide_step(
         result: finding.result_json.clone().unwrap_or_default().into_bytes(),
     }));
     found.check(&action)?;
-    let proposal = Proposal::new(ApprovalAction::Decide, body.fence, reason);
+    let proposal =
+        Proposal::new(ApprovalAction::Decide, body.fence, reason, body.approves.as_deref());
     let proposal = Proposal { finding: Some(finding), ..proposal };
     let (reason, requested_by) = match proposal.review(&api, &call, &found.target).await? {
         Review::Approved(reason, by) => (reason, by),

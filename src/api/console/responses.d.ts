@@ -228,17 +228,9 @@ type HealingView = {
   under_replicated: Array<number>;
 };
 
-type HeldKeyView = {
-  key?: string | null;
-  operation: string;
-  references: Record<string, string>;
-  tenant: string;
-};
-
 type HeldKeysView = {
   complete: boolean;
   count: number;
-  keys?: Array<HeldKeyView>;
 };
 
 type HolderView = {
@@ -397,6 +389,7 @@ type PendingApproval = {
   expires_at: string;
   finding?: StepFinding | null;
   force: boolean;
+  id?: string;
   new_key?: boolean;
   reason: string;
 };

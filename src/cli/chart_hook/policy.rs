@@ -11,9 +11,7 @@ use sha2::{Digest, Sha256};
 use super::kubernetes::ResourcePath;
 use super::{AUTHOR, Hook, Obstacle};
 use crate::cli::{FIRST_AUTHOR, hex};
-use crate::service::policy::{
-    self, ApplyError, PolicyUpdate, difference, revived_access, widened_access,
-};
+use crate::service::policy::{self, ApplyError, PolicyUpdate, difference, widened_access};
 
 const ANNOTATION: &str = "oncegate/applied-policy";
 
@@ -90,13 +88,10 @@ pub(super) async fn apply(hook: &Hook<'_>, step: Step) -> Result<(), Obstacle> {
         Some(active) if active.text == *wanted => {}
         Some(active)
             if step == Step::ApplyIfUrgent && widened_access(wanted, &active.text).is_empty() => {}
-        Some(active @ PolicyDocument { text, author, version, .. }) => {
+        Some(PolicyDocument { text, author, version, .. }) => {
             let origin = format!("policy version {version} was applied by {author:?}, not by Helm");
             match verdict(wanted, previous, (text, author)) {
-                Verdict::Apply => {
-                    refuse_revival(hook, active, wanted).await?;
-                    activate(hook, wanted, *version, step).await?;
-                }
+                Verdict::Apply => activate(hook, wanted, *version, step).await?,
                 Verdict::Keep => println!("{origin}; it stays, because the release's is unchanged"),
                 Verdict::Conflict => {
                     return Err(Obstacle::Refusal(format!(
@@ -111,29 +106,6 @@ pub(super) async fn apply(hook: &Hook<'_>, step: Step) -> Result<(), Obstacle> {
     if step == Step::Apply { note(hook, wanted).await } else { Ok(()) }
 }
 
-/// Like `policy rollback`, refuses an earlier version that has since revoked credentials.
-async fn refuse_revival(
-    hook: &Hook<'_>,
-    active: &PolicyDocument,
-    wanted: &str,
-) -> Result<(), Obstacle> {
-    let (revived, _) = revived_access(&active.text, wanted);
-    if revived.is_empty() {
-        return Ok(());
-    }
-    for PolicyDocument { version, .. } in hook.client.policy_history() {
-        let earlier = hook.client.earlier_policy(version).await?;
-        if earlier.is_some_and(|earlier| difference(&earlier.text, wanted).is_empty()) {
-            return Err(Obstacle::Refusal(format!(
-                "the release's policy is the earlier version {version}, and would bring back {}; \
-                 to allow that, run `oncegate policy rollback {version} --revive-credentials`",
-                revived.join(", ")
-            )));
-        }
-    }
-    Ok(())
-}
-
 async fn activate(hook: &Hook<'_>, text: &str, base: u64, step: Step) -> Result<(), Obstacle> {
     let check = step == Step::Check;
     let update = PolicyUpdate {
@@ -143,6 +115,7 @@ async fn activate(hook: &Hook<'_>, text: &str, base: u64, step: Step) -> Result<
         purpose: Default::default(),
         base: Some(base),
         abandon_old_names: false,
+        revive_credentials: false,
         check,
         from_backup: None,
         backup_namings: Default::default(),

@@ -57,26 +57,16 @@ pub(super) fn end(args: &EndQuarantineArgs) -> Result<(), CliError> {
         scope += &format!(" {} {name} {value:?}", if scope.is_empty() { "for" } else { "of" });
     }
     let response = args.api.post("/v1/admin/cluster/end-quarantine", body)?;
-    let EndQuarantineResponse { known_until, continues, freed_money_keys, .. } = decode(&response)?;
+    let EndQuarantineResponse { known_until, continues, held_money_keys, .. } = decode(&response)?;
     // On standard error, because scripts discard or parse the output.
     if let Some((at, operation)) = first_deadline(&continues) {
         let (at, operation) = (printable(at), label(operation));
         eprintln!("warning: {operation} stays in quarantine, and its new keys get 409 from {at}");
         eprintln!("{}", REMEDY.trim_end());
     }
-    if let Some(freed) = &freed_money_keys {
-        eprintln!(
-            "warning: {} now free, and a retry executes even if its payment was made after the \
-             backup. To prevent that, look each one up in your API, and import those that ran",
-            money_keys(freed)
-        );
-    }
     if args.api.json {
         println!("{response}");
         return Ok(());
-    }
-    if let Some(freed) = &freed_money_keys {
-        print!("{}", freed_lines(freed));
     }
     if continues.is_empty() {
         println!("the quarantine has ended{scope}: keys absent from the backup now execute as new");
@@ -90,34 +80,24 @@ pub(super) fn end(args: &EndQuarantineArgs) -> Result<(), CliError> {
     if let Some(known_until) = known_until {
         println!("{}", absent_keys(known_until.as_deref()));
     }
+    if let Some(held) = &held_money_keys {
+        print!("{}", held_payments(held));
+    }
     println!("{RISK}");
     Ok(())
 }
 
-/// The subject and verb of a sentence, such as "2 held money keys are".
-pub(super) fn money_keys(held: &HeldKeysView) -> String {
-    match (held.count, held.complete) {
+/// Says how many payments are held, and how to resolve them.
+pub(super) fn held_payments(held: &HeldKeysView) -> String {
+    let subject = match (held.count, held.complete) {
         (1, true) => "1 held money key is".to_owned(),
         (count, true) => format!("{count} held money keys are"),
         (count, false) => format!("{count} or more held money keys (the search has timed out) are"),
-    }
-}
-
-/// One line for each freed key, with the references by which an operator finds its payment.
-fn freed_lines(freed: &HeldKeysView) -> String {
-    let mut text = format!("{} freed:\n", money_keys(freed));
-    for held in &freed.keys {
-        let key = held.key.as_deref().unwrap_or("(unknown)");
-        let mut line = format!("{}, tenant {}, key {key}", held.operation, held.tenant);
-        for (name, value) in &held.references {
-            line += &format!(", {name} = {value}");
-        }
-        text += &format!("  {}\n", printable(&line));
-    }
-    if freed.count > freed.keys.len() {
-        text += &format!("  and {} more\n", freed.count - freed.keys.len());
-    }
-    text
+    };
+    format!(
+        "{subject} waiting for your decision. Complete those that were paid, and release the \
+         others with `oncegate records release --cause quarantined`\n"
+    )
 }
 
 /// When the first of these operations will block new keys, and its name.

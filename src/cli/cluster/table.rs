@@ -138,11 +138,7 @@ fn quarantine_notice(quarantine: &QuarantineView<'_>) -> String {
     }
     lines += &super::quarantine::lines(&quarantine.operations);
     if let Some(held) = &quarantine.held_money_keys {
-        lines += &format!(
-            "{} waiting, and would be freed by end-quarantine. Resolve held keys first; \
-             `oncegate records list --cause quarantined` lists them\n",
-            super::quarantine::money_keys(held)
-        );
+        lines += &super::quarantine::held_payments(held);
     }
     let part = |name: &str, value: &Option<String>| match value {
         None => format!("every {name}"),

@@ -130,6 +130,8 @@ pub(super) fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
         base: Some(active.version),
         check: args.check,
         abandon_old_names: args.abandon_old_names,
+        // The operator has consented above, or only asks what would change.
+        revive_credentials: !revived.is_empty(),
         rollback_to: Some(args.version),
         reason: args.reason.text(),
     };

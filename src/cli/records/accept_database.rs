@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use super::approval::{ApprovalArgs, print_pending};
 use crate::api::requests::AcceptDatabaseBody;
 use crate::api::responses::{AcceptDatabaseResponse, StateResponse};
 use crate::cli::CliError;
@@ -28,6 +29,8 @@ pub(super) struct AcceptDatabaseArgs {
     /// Only report what would be accepted
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    approval: ApprovalArgs,
 }
 
 pub(super) fn run(args: &AcceptDatabaseArgs) -> Result<(), CliError> {
@@ -36,6 +39,7 @@ pub(super) fn run(args: &AcceptDatabaseArgs) -> Result<(), CliError> {
         tenant: args.tenant.clone(),
         database: args.database.clone(),
         reason: args.reason.clone(),
+        approves: args.approval.approve.clone(),
         dry_run: args.dry_run,
     };
     let response = args.api.post("/v1/admin/records/accept-database", body)?;
@@ -44,7 +48,7 @@ pub(super) fn run(args: &AcceptDatabaseArgs) -> Result<(), CliError> {
         return Ok(());
     }
     if decode::<StateResponse<'_>>(&response)?.state == "pending_approval" {
-        println!("pending: another operator must run the same command within 24 hours");
+        print_pending(&response);
         return Ok(());
     }
 

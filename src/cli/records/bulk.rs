@@ -1,4 +1,4 @@
-//! `oncegate records resolve --file`: resolves many records, each with its own call.
+//! `oncegate records resolve --file` and `release`: resolves many records, each with its own call.
 //!
 //! Every decision names the fence that it was made for, so an interrupted run can be repeated.
 
@@ -13,9 +13,11 @@ use super::decisions::{self, Decision, Defaults, FORGOTTEN};
 use super::forgotten::ForgottenRecords;
 use super::next::NextCounts;
 use super::session::{Session, block_on};
-use super::{ResolveArgs, read_input};
+use super::{ResolveArgs, approval, read_input};
 use crate::api::responses::{AdminRecord, NextView, ResolveResponse, StateResponse};
 use crate::cli::CliError;
+use crate::cli::admin_api::ApiArgs;
+use crate::cli::data_dir::failed;
 use crate::cli::response::{Refusal, decode, decode_record};
 use crate::telemetry::text::printable;
 
@@ -24,6 +26,9 @@ pub(super) const CONNECTIONS: usize = 8;
 
 const NO_MATCH: &str = "no record matches, and the audit log does not show that it was forgotten; \
                         unless it has expired, correct the row from `oncegate records export`";
+
+const HOW_TO_APPROVE: &str = "another operator must approve in the console, or apply the file that \
+                              this command writes if you repeat it with --for-approval FILE";
 
 #[derive(Default, Serialize)]
 struct Summary<'a> {
@@ -37,7 +42,7 @@ struct Summary<'a> {
     /// Rows without a verdict.
     skipped: usize,
     rejected: usize,
-    /// The completions whose response may go to a stranger.
+    /// The completions that have stored no body, because a stranger may have sent the key.
     #[serde(skip_serializing_if = "is_zero")]
     sender_unproven: usize,
     /// Who acts next on the released requests that keep their keys.
@@ -48,6 +53,9 @@ struct Summary<'a> {
     /// The rows that have found no record to forget.
     #[serde(skip)]
     unmatched: Vec<&'a Decision>,
+    /// The rows that await a second operator, each with the ID of its request.
+    #[serde(skip)]
+    requests: Vec<(&'a Decision, String)>,
 }
 
 fn is_zero(count: &usize) -> bool {
@@ -59,7 +67,7 @@ enum RowOutcome {
     Released(Option<NextView>),
     Corrected,
     Forgotten,
-    PendingApproval,
+    PendingApproval { request_id: String },
     AlreadyResolved,
     Unmatched,
     Rejected(String),
@@ -70,39 +78,90 @@ pub(super) fn run(args: &ResolveArgs, file: &Path) -> Result<(), CliError> {
     let defaults =
         Defaults { released, reason: args.reason.as_deref(), force, new_key, abandon, dry_run };
     let text = read_input(file, FILE_BYTES_MAX, "save the sheet as CSV")?;
-    let rows = decisions::parse(&text, &defaults).map_err(|errors| {
-        errors.iter().for_each(|error| eprintln!("{}", printable(error)));
-        CliError::Message(format!("{} is invalid; nothing was changed", file.display()))
-    })?;
-    let (decided, skipped): (Vec<_>, Vec<_>) =
-        rows.iter().rev().partition(|it| it.verdict.is_some());
-    if decided.is_empty() && !skipped.is_empty() {
+    let rows = parse(&text, &defaults, &file.display().to_string())?;
+    if !rows.is_empty() && rows.iter().all(|row| row.verdict.is_none()) {
         return Err(CliError::Message(format!("{}: no row has a \"verdict\"", file.display())));
     }
-    let summary = RefCell::new(Summary { dry_run, skipped: skipped.len(), ..Summary::default() });
-    let (access, remaining) = (args.api.access()?, RefCell::new(decided));
-    let senders = (0..CONNECTIONS).map(|_| send_all(Session::new(&access), &remaining, &summary));
-    let mut results = block_on(join_all(senders))?;
-    let mut summary = summary.into_inner();
-    if !summary.unmatched.is_empty() {
-        let forgotten = block_on(ForgottenRecords::read(Session::new(&access)))?;
-        results.push(forgotten.map(|forgotten| summary.explain_unmatched(&forgotten)));
+    let batch = Batch {
+        api: &args.api,
+        label: |row| format!("line {}", row.line),
+        for_approval: args.for_approval.as_deref(),
+        dry_run,
+    };
+    batch.apply(&rows)
+}
+
+/// Parses the rows of `source`, and prints the error of each invalid one.
+pub(super) fn parse(
+    text: &str,
+    defaults: &Defaults<'_>,
+    source: &str,
+) -> Result<Vec<Decision>, CliError> {
+    decisions::parse(text, defaults).map_err(|errors| {
+        errors.iter().for_each(|error| eprintln!("{}", printable(error)));
+        CliError::Message(format!("{source} is invalid; nothing was changed"))
+    })
+}
+
+/// How to apply many decisions, and to report on them.
+pub(super) struct Batch<'a> {
+    pub(super) api: &'a ApiArgs,
+    /// Names a row in a message.
+    pub(super) label: fn(&Decision) -> String,
+    /// Where to write the rows with which a second operator approves.
+    pub(super) for_approval: Option<&'a Path>,
+    pub(super) dry_run: bool,
+}
+
+impl Batch<'_> {
+    pub(super) fn apply(&self, rows: &[Decision]) -> Result<(), CliError> {
+        let decided = Vec::from_iter(rows.iter().rev().filter(|row| row.verdict.is_some()));
+        let skipped = rows.len() - decided.len();
+        let summary =
+            RefCell::new(Summary { dry_run: self.dry_run, skipped, ..Summary::default() });
+        let access = self.api.access()?;
+        let remaining = RefCell::new(decided);
+        let sender = |_| send_all(Session::new(&access), &remaining, &summary, self.label);
+        let mut results = block_on(join_all((0..CONNECTIONS).map(sender)))?;
+
+        let mut summary = summary.into_inner();
+        if !summary.unmatched.is_empty() {
+            let forgotten = block_on(ForgottenRecords::read(Session::new(&access)))?;
+            results.push(forgotten.map(|forgotten| summary.explain_unmatched(&forgotten)));
+        }
+        summary.print(self.api.json);
+        self.hand_over(&summary.requests)?;
+
+        results.into_iter().collect::<Result<(), String>>().map_err(CliError::Message)?;
+        let has_failed = summary.rejected > 0 || summary.leaves_key_blocked;
+        if has_failed { Err(CliError::Printed) } else { Ok(()) }
     }
-    summary.print(args.api.json);
-    results.into_iter().collect::<Result<(), String>>().map_err(CliError::Message)?;
-    if summary.rejected > 0 || summary.leaves_key_blocked { Err(CliError::Printed) } else { Ok(()) }
+
+    /// Writes the file with which a second operator approves `requests`, or says how to get it.
+    fn hand_over(&self, requests: &[(&Decision, String)]) -> Result<(), CliError> {
+        let Some(file) = self.for_approval else {
+            if !requests.is_empty() && !self.dry_run {
+                eprintln!("{HOW_TO_APPROVE}");
+            }
+            return Ok(());
+        };
+        let rows = requests.iter().map(|(row, request_id)| row.approval(request_id));
+        let text: String = rows.collect::<Result<_, _>>().map_err(failed(file))?;
+        std::fs::write(file, text).map_err(failed(file))
+    }
 }
 
 async fn send_all<'a>(
     mut session: Session<'_>,
     remaining: &RefCell<Vec<&'a Decision>>,
     summary: &RefCell<Summary<'a>>,
+    label: fn(&Decision) -> String,
 ) -> Result<(), String> {
     loop {
         let Some(row) = remaining.borrow_mut().pop() else { return Ok(()) };
         let outcome = send(&mut session, row).await.map_err(|error| {
             remaining.borrow_mut().clear();
-            format!("stopped at line {}: {error}; it is safe to run the file again", row.line)
+            format!("stopped at {}: {error}; it is safe to run the command again", label(row))
         })?;
         let mut summary = summary.borrow_mut();
         match outcome {
@@ -110,7 +169,7 @@ async fn send_all<'a>(
                 summary.completed += 1;
                 if let Some(warning) = warning {
                     summary.sender_unproven += 1;
-                    eprintln!("line {}: warning: {}", row.line, printable(&warning));
+                    eprintln!("{}: warning: {}", label(row), printable(&warning));
                 }
             }
             RowOutcome::Released(next) => {
@@ -121,11 +180,14 @@ async fn send_all<'a>(
             RowOutcome::Unmatched => summary.unmatched.push(row),
             RowOutcome::Corrected => summary.corrected += 1,
             RowOutcome::Forgotten => summary.forgotten += 1,
-            RowOutcome::PendingApproval => summary.pending_approval += 1,
+            RowOutcome::PendingApproval { request_id } => {
+                summary.pending_approval += 1;
+                summary.requests.push((row, request_id));
+            }
             RowOutcome::AlreadyResolved => summary.already_resolved += 1,
             RowOutcome::Rejected(why) => {
                 summary.rejected += 1;
-                eprintln!("line {}: {}", row.line, printable(&why));
+                eprintln!("{}: {}", label(row), printable(&why));
             }
         }
     }
@@ -147,7 +209,7 @@ async fn send(session: &mut Session<'_>, row: &Decision) -> Result<RowOutcome, S
         200 if state == "corrected" => RowOutcome::Corrected,
         200 if state == FORGOTTEN => RowOutcome::Forgotten,
         404 if row.verdict.as_deref() == Some(FORGOTTEN) => RowOutcome::Unmatched,
-        202 => RowOutcome::PendingApproval,
+        202 => RowOutcome::PendingApproval { request_id: approval::request_id(&response) },
         409 if is_applied(session, row).await? => RowOutcome::AlreadyResolved,
         401 | 403 | 429 | 500.. if !other_tenant => return Err(problem),
         _ => RowOutcome::Rejected(problem),
@@ -206,7 +268,10 @@ impl Summary<'_> {
         }
         println!(", {} rejected", self.rejected);
         if self.sender_unproven > 0 {
-            println!("{} of the completed keys may be a stranger's", self.sender_unproven);
+            println!(
+                "{} completed without a body, as the sender is unproven",
+                self.sender_unproven
+            );
         }
         self.next.print();
     }

@@ -12,7 +12,7 @@ use crate::net::json;
 pub(super) const FORGOTTEN: &str = "forgotten";
 
 /// One row. Other fields, such as those of an export, are ignored.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) struct Decision {
     #[serde(skip)]
     pub(super) line: usize,
@@ -27,6 +27,9 @@ pub(super) struct Decision {
     pub(super) verdict: Option<String>,
     response: Option<Box<RawValue>>,
     pub(super) reason: Option<String>,
+    /// The ID of the other operator's request that this row approves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    approves: Option<String>,
     #[serde(default)]
     force: bool,
     #[serde(skip_deserializing, skip_serializing_if = "std::ops::Not::not")]
@@ -130,6 +133,7 @@ fn csv_row(cells: &HashMap<&str, &str>) -> Result<Decision, String> {
         verdict: text("verdict").map(|verdict| verdict.to_lowercase()),
         response: response.map_err(|error| format!("\"response\" is not JSON: {error}"))?,
         reason: text("reason"),
+        approves: text("approves"),
         force: force.map_err(|_| "\"force\" must be true or false")?,
         new_key: false,
         abandon: false,
@@ -181,7 +185,16 @@ impl Decision {
         let Self { fence, reason, dry_run, .. } = self;
         let mut body = json!({ "fence": fence, "reason": reason, "dry_run": dry_run });
         self.selector().into_iter().for_each(|(name, value)| body[name] = value.into());
+        if let Some(id) = &self.approves {
+            body["approves"] = id.as_str().into();
+        }
         Ok(("/v1/admin/records/forget", body.to_string()))
+    }
+
+    /// The line with which another operator approves this row's request, for a reason of their own.
+    pub(super) fn approval(&self, request_id: &str) -> serde_json::Result<String> {
+        let row = Self { approves: Some(request_id.to_owned()), reason: None, ..self.clone() };
+        Ok(serde_json::to_string(&row)? + "\n")
     }
 
     /// The query that reads this row's record.

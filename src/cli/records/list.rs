@@ -1,4 +1,4 @@
-//! `oncegate records list`, and the filters that it shares with `export`.
+//! `oncegate records list`, and the filters that it shares with other commands.
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
@@ -168,6 +168,22 @@ impl Filters {
         })?
     }
 
+    /// An empty list for a mistyped operation would pass for an all-clear. The name is not refused,
+    /// because records outlive their operation.
+    pub(super) fn warn_of_unknown_operation(&self, api: &ApiArgs) {
+        let Some(operation) = self.operation.as_deref() else { return };
+        let Ok(list) = api.get("/v1/admin/operations", &Map::new()) else { return };
+        let Some(operations) = list["operations"].as_array() else { return };
+        let names = Vec::from_iter(operations.iter().filter_map(|it| it["name"].as_str()));
+        if !names.contains(&operation) {
+            eprintln!(
+                "warning: the active policy has no operation {operation:?}; its operations are \
+                 {:?}",
+                &names[..names.len().min(NAMES_MAX)]
+            );
+        }
+    }
+
     fn query(&self, after: Option<String>, limit: usize) -> Vec<(&'static str, String)> {
         let parameters = [
             ("limit", &Some(limit.to_string())),
@@ -230,8 +246,8 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
     };
     let (after, limit) = (args.after.clone(), args.limit as usize);
     let next = args.filters.fetch(&args.api, &more, after, limit, collect)?;
-    if let Some(operation) = args.filters.operation.as_deref().filter(|_| records.is_empty()) {
-        warn_if_unknown(&args.api, operation);
+    if records.is_empty() {
+        args.filters.warn_of_unknown_operation(&args.api);
     }
     if args.api.json {
         println!("{}", json!({ "records": records, "next": next }));
@@ -245,20 +261,6 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
         None => println!("{} waiting", records.len()),
     }
     Ok(())
-}
-
-/// An empty list for a mistyped operation would pass for an all-clear. The name is not refused,
-/// because records outlive their operation.
-fn warn_if_unknown(api: &ApiArgs, operation: &str) {
-    let Ok(list) = api.get("/v1/admin/operations", &Map::new()) else { return };
-    let Some(operations) = list["operations"].as_array() else { return };
-    let names = Vec::from_iter(operations.iter().filter_map(|it| it["name"].as_str()));
-    if !names.contains(&operation) {
-        eprintln!(
-            "warning: the active policy has no operation {operation:?}; its operations are {:?}",
-            &names[..names.len().min(NAMES_MAX)]
-        );
-    }
 }
 
 fn print_record(listed: &AdminRecord<'_>, shows_every_state: bool) {

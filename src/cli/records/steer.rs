@@ -8,7 +8,7 @@ use protocol::internal::steps::StepVerdict;
 use serde::Serialize;
 use serde_json::json;
 
-use super::PENDING;
+use super::approval::{ApprovalArgs, print_pending};
 use super::bulk::CONNECTIONS;
 use super::list::Filters;
 use super::next::{self, NextCounts};
@@ -29,7 +29,7 @@ pub(super) struct SteerArgs {
     #[arg(conflicts_with_all = ["all", "Filters", "dry_run"])]
     record: Option<String>,
     /// Every unfinished request that has a journal and matches the filters
-    #[arg(long)]
+    #[arg(long, conflicts_with = "approve")]
     all: bool,
     #[command(flatten)]
     filters: Filters,
@@ -42,6 +42,8 @@ pub(super) struct SteerArgs {
     /// Only count the requests that match
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    approval: ApprovalArgs,
 }
 
 #[derive(Debug, Args)]
@@ -76,6 +78,8 @@ pub(super) struct DecideArgs {
     /// Why; recorded in the audit log
     #[arg(long)]
     reason: String,
+    #[command(flatten)]
+    approval: ApprovalArgs,
 }
 
 #[derive(Default, Serialize)]
@@ -105,6 +109,7 @@ pub(super) fn decide(args: &DecideArgs) -> Result<(), CliError> {
         result_json: args.happened.clone(),
         process_ended: args.process_ended,
         reason: args.reason.clone(),
+        approves: args.approval.approve.clone(),
     };
     send_one(&args.api, "/v1/admin/records/decide", body)
 }
@@ -112,7 +117,12 @@ pub(super) fn decide(args: &DecideArgs) -> Result<(), CliError> {
 /// `verb` is `resume` or `pause`.
 pub(super) fn run(args: &SteerArgs, verb: &str) -> Result<(), CliError> {
     let route = format!("/v1/admin/records/{verb}");
-    let body = |record| SteerBody { record, reason: args.reason.clone(), force: args.force };
+    let body = |record| SteerBody {
+        record,
+        reason: args.reason.clone(),
+        force: args.force,
+        approves: args.approval.approve.clone(),
+    };
     if let Some(record) = &args.record {
         return send_one(&args.api, &route, body(record.clone()));
     }
@@ -148,7 +158,7 @@ pub(super) fn run(args: &SteerArgs, verb: &str) -> Result<(), CliError> {
         println!("{changed} {verb}d, {ended} ended meanwhile, {rejected} rejected");
         summary.next.print();
         if pending_approval > 0 {
-            println!("{pending_approval} {PENDING}");
+            println!("{pending_approval} awaiting another operator's approval in the console");
         }
         if needs_retry > 0 && summary.next.is_empty() {
             println!("{needs_retry} waiting for a client's retry, because no request is stored");
@@ -163,7 +173,7 @@ fn send_one(api: &ApiArgs, route: &str, body: impl Serialize) -> Result<(), CliE
     let SteerResponse { state, needs_retry, next, .. } = decode(&response)?;
     match &*state {
         _ if api.json => println!("{response}"),
-        "pending_approval" => println!("{PENDING}"),
+        "pending_approval" => print_pending(&response),
         _ if let Some(next) = &next => {
             println!("{state}");
             next::print(next);

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use cluster::{Address, remembered_peers};
 use sha2::{Digest, Sha256};
 
-use super::Setup;
 use super::options::{NodeOptions, option};
 use super::redeploy::Deployment;
+use super::{Edits, Setup};
 use crate::cli::data_dir::{ADMIN_TOKEN, DataDir, GENERATED, NODE_DATA, PROCESS_FILE};
 use crate::cli::listen::bind_both_families;
 use crate::cli::{CliError, DEFAULT_POLICY, InitialPolicy, bind, folder, read_policy, variable};
@@ -89,9 +89,10 @@ pub(super) fn prepare(node: &NodeOptions, policy: Option<PathBuf>) -> Result<Set
     }
     describe(node, &dir, options.encryption.is_some());
     let folder = file.as_deref().map(folder).unwrap_or_default();
-    let deployment = Some(Deployment::new(dir, &text, file.is_some(), key_ids.first().cloned())?);
+    let deployment = Deployment::new(dir, &text, file.is_some(), key_ids.first().cloned())?;
+    let edits = Edits::BeforeServing(deployment);
     let first = Some(InitialPolicy::of(&policy, text));
-    Ok(Setup { process, options, first, folder, peers, api, gateway: Some(gateway), deployment })
+    Ok(Setup { process, options, first, folder, peers, api, gateway: Some(gateway), edits })
 }
 
 /// `--listen`, or else the default of this directory.

@@ -1,36 +1,24 @@
-//! Applies an edited `--policy` before the gateway serves, without undoing anyone else's change.
-//!
-//! The data directory keeps the file of the previous start, which tells an edited policy from one
-//! that is merely out of date.
+//! Applies an edited `--policy` before the gateway of a node without a process file serves.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::Client;
-use cluster::meta::PolicyDocument;
 
+use super::edit::{DEPLOYED, Edit, TIMEOUT};
 use super::generated::KEY_ID;
 use crate::cli::data_dir::{DataDir, PROCESS_FILE};
 use crate::cli::{CliError, DEFAULT_POLICY};
 use crate::server::runtime::ProcessContext;
-use crate::service::backend::latest_metadata;
-use crate::service::policy::{self, ApplyError, PolicyUpdate, difference, edits, revived_access};
+use crate::service::policy::{ApplyError, edits, is_earlier_version};
 
-const DEPLOYED: &str = "deployed-policy.toml";
 /// Written for the operator after a refusal, when no API is there to show it.
 const ACTIVE: &str = "active-policy.toml";
 
-const AUTHOR: &str = "redeploy";
-
-/// Allows for elections, and for replaying a long log.
-const TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// How often a node that awaits a restore, or its edited policy, says so.
 const HOLD_NOTICE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The most settings that an error names.
-const NAMED_MAX: usize = 5;
 
 /// One start of a node without a process file.
 pub(super) struct Deployment {
@@ -71,13 +59,14 @@ impl Deployment {
         if self.wanted.is_none() {
             self.explain_default(client);
         }
-        let is_edited = |wanted: &&str| !difference(&self.previous, wanted).is_empty();
-        let Some(wanted) = self.wanted.as_deref().filter(is_edited) else { return Ok(()) };
+        let Some(wanted) = &self.wanted else { return Ok(()) };
+        let Some(edit) = Edit::between(&self.previous, wanted) else { return Ok(()) };
+        let backend = context.backend(client.clone());
         let deadline = Instant::now() + TIMEOUT;
         let mut notice_at = Instant::now() + HOLD_NOTICE_INTERVAL;
         let mut is_at_limit = false;
         let reason = loop {
-            match self.attempt(client, wanted, context, deadline).await {
+            match edit.attempt(&backend, context, deadline).await {
                 Ok(None) => return self.dir.write(DEPLOYED, wanted),
                 Ok(Some(refusal)) => break refusal,
                 Err(error) if error.is_transient() && Instant::now() < deadline => {
@@ -96,7 +85,7 @@ impl Deployment {
         let active = client.meta().borrow().policy.as_ref().map(|it| it.text.clone());
         let active = active.unwrap_or_default();
         // A platform must be able to return to an earlier release.
-        let is_earlier = any_earlier(client, |it| difference(it, wanted).is_empty()).await;
+        let is_earlier = is_earlier_version(&backend, wanted).await;
         if is_earlier.unwrap_or(false) && !edits::may_protect_more(&active, wanted) {
             tracing::error!("--policy is an earlier version, and the active one stays: {reason}");
             return Ok(());
@@ -130,81 +119,6 @@ impl Deployment {
                  a policy that fits your callers, run `oncegate policy init`"
             );
         }
-    }
-
-    /// Returns the reason for a refusal, or `None` once `wanted` is active.
-    async fn attempt(
-        &self,
-        client: &Client,
-        wanted: &str,
-        context: &ProcessContext,
-        deadline: Instant,
-    ) -> Result<Option<String>, ApplyError> {
-        let backend = context.backend(client.clone());
-        let metadata = latest_metadata(&backend, deadline).await?;
-        // A node that stopped during its first start has yet to found the cluster.
-        let active = metadata.policy.as_ref().ok_or(cluster::SubmitError::NoLeader)?;
-        if difference(&active.text, wanted).is_empty() {
-            return Ok(None);
-        }
-        if let Some(refusal) = self.refusal(client, active, wanted).await? {
-            return Ok(Some(refusal));
-        }
-        let update = PolicyUpdate {
-            text: wanted.to_owned(),
-            folder: context.folder.clone(),
-            author: AUTHOR.to_owned(),
-            purpose: Default::default(),
-            base: Some(active.version),
-            abandon_old_names: false,
-            check: false,
-            from_backup: None,
-            backup_namings: Default::default(),
-            placements: Vec::new(),
-        };
-        let report = policy::apply(&backend, update).await?;
-        report.warnings.iter().for_each(|it| tracing::warn!("{}", it.message));
-        for setting in edits::dropped_key_sources(&active.text, wanted) {
-            tracing::warn!("{setting} was removed; new requests that rely on it can execute twice");
-        }
-        tracing::info!(version = report.version, "applied the edited policy");
-        // The gateway starts with this node's copy of the metadata.
-        latest_metadata(&backend, Instant::now() + TIMEOUT).await?;
-        Ok(None)
-    }
-
-    async fn refusal(
-        &self,
-        client: &Client,
-        PolicyDocument { text, version, author, .. }: &PolicyDocument,
-        wanted: &str,
-    ) -> Result<Option<String>, ApplyError> {
-        let named = |settings: &[String]| settings[..settings.len().min(NAMED_MAX)].join(", ");
-        let undone = edits::undone(&self.previous, text, wanted);
-        if !undone.is_empty() {
-            return Ok(Some(format!(
-                "{author:?} has applied version {version} since, and it would undo changes to {}",
-                named(&undone)
-            )));
-        }
-        let dropped = edits::dropped_key_sources(text, wanted);
-        if !dropped.is_empty()
-            && edits::only_removes_route_settings(text, wanted)
-            && any_earlier(client, |it| difference(it, wanted).is_empty()).await?
-        {
-            return Ok(Some(format!(
-                "retries could execute again without {}; to accept that, run `oncegate policy \
-                 apply`",
-                named(&dropped)
-            )));
-        }
-        let (admitted, _) = revived_access(text, wanted);
-        let added = &edits::digests(wanted) - &edits::digests(text);
-        let had_them = |earlier: &str| {
-            difference(earlier, wanted).is_empty() || !edits::digests(earlier).is_disjoint(&added)
-        };
-        let revives = !admitted.is_empty() && any_earlier(client, had_them).await?;
-        Ok(revives.then(|| format!("it would bring back revoked access in {}", named(&admitted))))
     }
 
     /// Ties the directory to its key once it can have records. Until then, a wrong secret must
@@ -243,14 +157,4 @@ impl Deployment {
             }
         }
     }
-}
-
-/// Whether `matches` holds for the text of any earlier policy that the cluster keeps.
-async fn any_earlier(client: &Client, matches: impl Fn(&str) -> bool) -> Result<bool, ApplyError> {
-    for PolicyDocument { version, .. } in client.policy_history() {
-        if client.earlier_policy(version).await?.is_some_and(|it| matches(&it.text)) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

@@ -8,8 +8,10 @@
 //! key's record name depends only on the active policy and on what the worker sends. The gateway
 //! and middleware are not affected, because they derive the name from the request itself. A worker
 //! sends an operation's name and lists of values, and what an old worker sends may still be valid
-//! with a different meaning. Only the user knows whether such workers exist, so these are warnings
-//! and not errors.
+//! with a different meaning. Only the user knows whether such workers exist, so these are warnings.
+//! The exception is the rename of a `money` operation, which one line makes safe.
+
+use std::collections::BTreeSet;
 
 use http::HeaderMap;
 
@@ -49,6 +51,29 @@ impl<'a> PolicyChange<'a> {
             warnings.extend(field_warnings("[defaults]", self.old.defaults(), self.new.defaults()));
         }
         warnings
+    }
+
+    /// Returns the `money` operations that continue under another name, while a worker that sends
+    /// the old name is accepted and gets records of its own.
+    pub(crate) fn undeclared_money_renames(&self) -> BTreeSet<String> {
+        let mut api_keys = self.new.tenants.iter().flat_map(|tenant| &tenant.credentials);
+        if !api_keys.any(|key| key.claims) {
+            return BTreeSet::new();
+        }
+
+        let gains = self.gains();
+        let is_left_unlisted = |old: &&OperationSettings| {
+            own_name(self.old, old).is_some()
+                && self.new.named(&old.name).is_some_and(|route| !route.listed)
+        };
+        // A removal is no rename, even beside a new operation that handles no money.
+        let continues = |old: &&OperationSettings| {
+            gains.iter().flat_map(|gain| &gain.routes).any(|route| has_route(old, route))
+                || self.merged_into(old).is_some()
+                || self.added(&gains).iter().any(|new| new.money)
+        };
+        let payments = self.old.listed().filter(|old| old.money);
+        payments.filter(is_left_unlisted).filter(continues).map(|old| old.name.clone()).collect()
     }
 
     /// Returns the protected operations of the new policy that have gained a route.

@@ -44,7 +44,7 @@ pub(crate) fn advice(reason: Reason, generation: &Generation) -> &'static str {
         }
         Reason::Quarantined => {
             "The lost cluster may have executed the request after its backup. Check upstream and \
-             resolve the record, or finish the restore."
+             resolve the record. Ending the quarantine releases it only if it is no payment."
         }
         Reason::Paused => {
             "No attempt starts until you resume the request, or decide one of its open steps."

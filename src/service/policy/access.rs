@@ -58,11 +58,13 @@ impl Difference {
 
 /// Whether a setting with one value or a list of them gains no value.
 fn is_subset(change: &Change) -> bool {
-    fn items(value: &Value) -> &[Value] {
-        value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
-    }
     let both = change.before.as_ref().zip(change.after.as_ref());
     both.is_some_and(|(before, after)| items(after).iter().all(|it| items(before).contains(it)))
+}
+
+/// The values of a setting that has one or a list of them.
+pub(super) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
 #[cfg(test)]

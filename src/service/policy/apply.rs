@@ -22,7 +22,7 @@ use super::document::{is_staged, pin_meaning, place};
 use super::plan::Plan;
 use super::progress::NamingProgress;
 use super::upgrade::{has_feature, keep_compatible, refuse_live_keys};
-use super::{drain, sets, since_backup, suspensions};
+use super::{drain, revival, sets, since_backup, suspensions};
 use crate::config::naming::RULES_MAX;
 use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Severity};
 use crate::net::offload;
@@ -55,6 +55,8 @@ pub(crate) struct PolicyUpdate {
     pub(crate) base: Option<u64>,
     /// Whether keys whose names change may run again.
     pub(crate) abandon_old_names: bool,
+    /// Whether access that an earlier version gave may come back.
+    pub(crate) revive_credentials: bool,
     /// Whether this is a dry run.
     pub(crate) check: bool,
     /// The stored terms, if a cluster has accepted this policy before. It then keeps its meaning,
@@ -114,6 +116,20 @@ pub(crate) enum ApplyError {
          --abandon-old-names"
     )]
     OldNames(String),
+    /// Old and new workers would name one payment differently.
+    #[error(
+        "this change renames the money operation {0}, which has live keys, so a job that is \
+         delivered again could run twice; add the old name to the new operation's \
+         \"former_names\". If no operation replaces it, remove it in a change of its own; \
+         --abandon-old-names gives up its keys"
+    )]
+    RenamedPayments(String),
+    /// The policy is an earlier version, or has a credential of one.
+    #[error(
+        "this policy would bring back revoked access through {0}; make your edit in the output of \
+         `oncegate policy show`, or run `oncegate policy apply` with --revive-credentials"
+    )]
+    RevivedAccess(String),
     /// Retries that a restored backup lacks would not be recognized.
     #[error(
         "this change may rename the keys of {0} or stop resuming them, so a request that the \
@@ -244,6 +260,7 @@ pub(crate) async fn apply(
     update: PolicyUpdate,
 ) -> Result<ApplyReport, ApplyError> {
     let (bytes, check, abandons) = (update.text.len(), update.check, update.abandon_old_names);
+    let may_revive = update.revive_credentials;
     let entry = update.purpose.entry(&update.author).detail("abandon_old_names", abandons);
     let parse = if update.from_backup.is_some() {
         Policy::parse_accepted
@@ -269,6 +286,11 @@ pub(crate) async fn apply(
     let restored = is_restore.then(|| update.backup_namings.sets.clone());
     let work = move || Plan::new(update, policy, warnings, &active, &document);
     let mut plan = offload::run_unqueued(size, work).await?;
+    if let Some((active, next)) = metadata.policy.as_ref().zip(plan.next.as_ref())
+        && !may_revive
+    {
+        revival::refuse(backend, &active.text, &next.text).await?;
+    }
     if let Some(active) = metadata.policy.as_ref().filter(|it| !abandons && !is_staged(it)) {
         plan = Box::pin(since_backup::refuse_loss(backend, active, plan)).await?;
     }
@@ -326,7 +348,7 @@ impl Steps<'_> {
         let raises = plan.naming().is_some_and(|it| !it.raised.is_empty());
         let has_rules = plan.naming().is_some_and(|it| it.rules.is_some());
         let count_timeout = if raises || has_rules { COUNT_TIMEOUT } else { TENANT_COUNT_TIMEOUT };
-        if plan.unprotecting().is_some() {
+        if plan.unprotecting().is_some() || !plan.renamed_payments.is_empty() {
             plan.report.former_namings = self.count(&plan, Raise::None).await?;
         } else if check
             && plan.report.renames
@@ -359,7 +381,9 @@ impl Steps<'_> {
     /// would lose their protection.
     async fn count(&self, plan: &Plan, raise: Raise) -> Result<NamingProgress, ApplyError> {
         let (change, mut unprotected) = (plan.unprotecting(), BTreeSet::new());
+        let mut renamed = BTreeSet::new();
         let visit = |group: &CensusGroup| {
+            renamed.extend(plan.renamed_payment(&group.operation).filter(|_| !group.is_shadow));
             if unprotected.len() <= NAMED_MAX
                 && !group.is_shadow
                 && change.as_ref().is_some_and(|it| it.ends_protection(&group.operation))
@@ -373,6 +397,9 @@ impl Steps<'_> {
         let census = census.map_err(ApplyError::ShardUnavailable)?;
         if !unprotected.is_empty() {
             return Err(ApplyError::OldNames(listed(&unprotected)));
+        }
+        if !renamed.is_empty() {
+            return Err(ApplyError::RenamedPayments(listed(&renamed)));
         }
         Ok(NamingProgress::counted(&census.remaining(), &census))
     }

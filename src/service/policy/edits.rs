@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use toml::Value;
+
+use super::access::items;
 use super::diff::Difference;
 
 /// The settings that changed from `base` to `active`, and have yet another value in `edited`.
@@ -12,14 +15,29 @@ pub(crate) fn undone(base: &str, active: &str, edited: &str) -> Vec<String> {
     paths(base, active).intersection(&paths(active, edited)).map(ToString::to_string).collect()
 }
 
-/// The digests of a policy's API keys, tokens and shared secrets, whatever their names.
-pub(crate) fn digests(text: &str) -> BTreeSet<String> {
-    let settings = Difference::between("", text).changes.into_iter();
-    let secrets =
-        settings.filter(|it| it.path.keys().last().is_some_and(|it| it.ends_with("_sha256")));
-    let values = secrets.filter_map(|it| it.after);
-    let items = values.flat_map(|it| it.as_array().cloned().unwrap_or_else(|| vec![it]));
-    items.filter_map(|it| Some(it.as_str()?.to_lowercase())).collect()
+/// The credentials that `after` has and `before` lacks.
+pub(crate) fn gained_credentials(before: &str, after: &str) -> BTreeSet<String> {
+    Difference::between(before, after).gained_credentials()
+}
+
+impl Difference {
+    /// The digests of API keys, tokens and shared secrets that it adds, and the admins' groups and
+    /// proxies' names. One that only moves to another setting does not count.
+    pub(super) fn gained_credentials(&self) -> BTreeSet<String> {
+        let changes = self.changes.iter().filter(|change| match change.path.keys()[..] {
+            ["admin", "group"] | [.., "client_names"] => true,
+            [.., name] => name.ends_with("_sha256"),
+            [] => false,
+        });
+        let before = strings(changes.clone().filter_map(|change| change.before.as_ref()));
+        let after = strings(changes.filter_map(|change| change.after.as_ref()));
+        &after - &before
+    }
+}
+
+/// The strings of settings that have one or a list of them, in lower case.
+fn strings<'a>(values: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
+    values.flat_map(items).filter_map(Value::as_str).map(str::to_lowercase).collect()
 }
 
 /// The settings that tell `active` where to find a key, and that `edited` lacks.

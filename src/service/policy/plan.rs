@@ -1,5 +1,6 @@
 //! Works out what applying a policy involves, without contacting the cluster.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use cluster::meta::{FORMER_NAMINGS_BYTES_MAX, Meta, PolicyDocument};
 use super::apply::{ApplyError, ApplyReport, PolicyUpdate};
 use super::diff::Difference;
 use super::document::{document, has_rest_routes, is_staged, place, read};
-use super::{audit, earlier_keys, lockout};
+use super::{RESTORE_AUTHOR, audit, earlier_keys, lockout};
 use crate::config::naming::{
     Barrier, FormerNaming, NO_BOUNDARY, NamingHistory, PolicyChange, RULES_MAX,
 };
@@ -24,6 +25,8 @@ pub(super) struct Plan {
     pub(super) needs_barrier: bool,
     /// Whether the policy can become active before that barrier.
     pub(super) may_defer_barrier: bool,
+    /// The `money` operations that must have no live key, because workers lose their names.
+    pub(super) renamed_payments: BTreeSet<String>,
     /// The new policy, with `history` attached.
     pub(super) policy: Policy,
     /// The active policy, if the last of `history` is what this change keeps of it.
@@ -78,6 +81,7 @@ impl Plan {
             history,
             needs_barrier: false,
             may_defer_barrier: false,
+            renamed_payments: BTreeSet::new(),
             policy,
             replaced: None,
         };
@@ -124,6 +128,10 @@ impl Plan {
         for (rule, message) in moves.chain(change.worker_warnings()) {
             let warning = Diagnostic::of_file(&place(&update.folder), rule, message);
             self.report.warnings.push(Diagnostic { severity: Severity::Warning, ..warning });
+        }
+        // A restore only repeats a change that the lost cluster has accepted.
+        if !update.abandon_old_names && update.author != RESTORE_AUTHOR {
+            self.renamed_payments = change.undeclared_money_renames();
         }
 
         let barrier = change.record(active, &mut self.history);
@@ -208,6 +216,12 @@ impl Plan {
     /// What this change keeps of the active policy.
     pub(super) fn naming(&self) -> Option<&FormerNaming> {
         self.replaced.as_ref().and(self.history.namings.last())
+    }
+
+    /// The one of `renamed_payments` that owns the records of the operation name `stored`.
+    pub(super) fn renamed_payment(&self, stored: &str) -> Option<String> {
+        let old = self.replaced.as_ref().filter(|_| !self.renamed_payments.is_empty())?;
+        self.renamed_payments.get(&old.of_stored(stored).settings.name).cloned()
     }
 
     /// The change, if it may stop protecting an operation whose keys it keeps.

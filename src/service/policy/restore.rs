@@ -179,6 +179,8 @@ fn installation(backup: &PolicyDocument, namings: BackupNamings, folder: &Path) 
         base: None,
         // The cluster has no records of its own.
         abandon_old_names: true,
+        // The operator has chosen the policy; see `may_weaken`.
+        revive_credentials: true,
         check: false,
         from_backup: Some(backup.terms.clone()),
         backup_namings: namings,

@@ -31,7 +31,7 @@ pub(super) enum EndedBy {
     /// that are already held stay held, because their outcome is still unknown.
     Retention,
     /// An operator has declared that the lost requests are accounted for. That includes the held
-    /// keys, so they can be released.
+    /// keys, so they can be released unless they are payments.
     Operator,
 }
 

@@ -1,90 +1,59 @@
-//! Finds the held keys that are released when an operator ends a quarantine.
+//! Divides the held keys into those that the end of a quarantine releases, and those that stay.
 //!
 //! Suppose that a payment ran after the backup, and its client retries after the restore. The
-//! restored cluster does not know the key, so it *holds* the key as an indeterminate record. Ending
-//! the quarantine releases that key, and the next retry pays again. The operator must therefore see
-//! the held keys of `money` operations: their number beforehand, and their references, such as
-//! order numbers, afterwards.
+//! restored cluster does not know the key, so it *holds* the key as an indeterminate record. If
+//! ending the quarantine released that key, the next retry would pay again. The held keys of
+//! `money` operations therefore stay until an operator resolves them.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 use cluster::internal::IndeterminateRecord;
 use protocol::Timestamp;
 
-use super::endings::{EndedBy, Endings};
 use crate::config::{Policy, RouteMatch};
 use crate::service::backend::Store;
-use crate::service::details::Details;
 
 const PAGE: usize = 100;
 
 /// The held keys of `money` operations that no lookup will decide.
-pub(crate) struct HeldPayments<'a> {
-    pub(crate) keys: Vec<HeldPayment<'a>>,
-    /// Whether all indeterminate records were read before the deadline. If not, `keys` may be
-    /// missing some.
+pub(crate) struct HeldPayments {
+    pub(crate) count: usize,
+    /// Whether all indeterminate records were read before the deadline. If not, there may be more.
     pub(crate) is_complete: bool,
 }
 
-/// One held key of a `money` operation, with the details by which an operator can identify it.
-pub(crate) struct HeldPayment<'a> {
-    pub(crate) tenant: String,
-    pub(crate) route: RouteMatch<'a>,
-    pub(crate) key: Option<String>,
-    pub(crate) references: BTreeMap<String, String>,
-}
-
-impl<'a> HeldPayments<'a> {
-    /// Collects the held payments from the indeterminate records of all shards. Stops early at
+impl HeldPayments {
+    /// Counts the held payments among the indeterminate records of all shards. Stops early at
     /// `deadline`, or if a page cannot be read.
-    pub(crate) async fn find(store: &Store, policy: &'a Policy, deadline: Instant) -> Self {
-        let mut keys = Vec::new();
+    pub(crate) async fn find(store: &Store, policy: &Policy, deadline: Instant) -> Self {
+        let mut count = 0;
         let mut after = None;
         while Instant::now() < deadline {
             let Ok(page) = store.unsettled(after, PAGE, deadline).await else { break };
             let now = store.time();
-            keys.extend(page.iter().filter_map(|listed| HeldPayment::of(policy, listed, now)));
+            let held = page.iter().filter_map(|listed| awaiting_operator(policy, listed, now));
+            count += held.filter(|(_, route)| may_be_payment(policy, route)).count();
 
             after = page.get(PAGE - 1).map(|last| (last.since, last.name.clone()));
             if after.is_none() {
-                return Self { keys, is_complete: true };
+                return Self { count, is_complete: true };
             }
         }
-        Self { keys, is_complete: false }
-    }
-
-    /// Keeps only the keys whose quarantine an operator has ended by now, which are the keys that
-    /// get released.
-    pub(crate) fn retain_freed(&mut self, store: &Store, policy: &Policy) {
-        store.with_quarantine(|quarantine, scopes| {
-            let endings = Endings { quarantine, scopes, policy };
-            self.keys.retain(|HeldPayment { tenant, route, .. }| {
-                endings.of(tenant, route.settings, &route.name) == Some(EndedBy::Operator)
-            });
-        });
+        Self { count, is_complete: false }
     }
 }
 
-impl<'a> HeldPayment<'a> {
-    fn of(policy: &'a Policy, listed: &IndeterminateRecord, now: Timestamp) -> Option<Self> {
-        let (tenant, route) = awaiting_operator(policy, listed, now)?;
-        if !route.settings.money {
-            return None;
-        }
-
-        let Details { key, references, .. } =
-            Details::of(&listed.name, listed.record.generation()?);
-        let references = references.into_iter().map(|(name, value)| (name.into(), value.into()));
-        Some(Self { tenant, route, key, references: references.collect() })
-    }
+/// Whether a record of `route` may belong to a `money` operation. Middleware names a record after
+/// the path that it received, which can hide the real operation.
+pub(super) fn may_be_payment(policy: &Policy, route: &RouteMatch<'_>) -> bool {
+    route.settings.money || policy.framework_routes(route).iter().any(|it| it.settings.money)
 }
 
-/// Returns the tenant and the route of `listed`, if it is a held key that an operator would release
-/// by ending the quarantine of that tenant and route.
+/// Returns the tenant and the route of `listed`, if it is a held key that only an operator can
+/// release.
 ///
-/// A held key is not released in that way if the reconciler will still look it up, or if the API
-/// has reported that its request may be pending.
+/// That excludes a key that the reconciler will still look up, and one whose request the API has
+/// reported as pending.
 pub(super) fn awaiting_operator<'a>(
     policy: &'a Policy,
     listed: &IndeterminateRecord,

@@ -10,7 +10,8 @@
 //! - In [`keep_ending`], the metadata leader ends each operation's quarantine when it is due. Once
 //!   the whole quarantine has ended, for whichever reason, that leader tells every shard.
 //! - In [`keep_freeing`], each shard's leader releases the held keys of the tenants and operations
-//!   that an operator has opened. An automatic end releases no held keys.
+//!   that an operator has opened. An automatic end releases no held keys, and no end releases
+//!   those of a `money` operation.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -30,7 +31,7 @@ use tokio::sync::watch;
 
 use super::Outlook;
 use super::endings::{AUTHOR, EndedBy, Endings};
-use super::held::awaiting_operator;
+use super::held::{awaiting_operator, may_be_payment};
 use crate::config::Policy;
 use crate::net::shutdown::Stop;
 use crate::service::backend::{Store, latest_metadata};
@@ -196,11 +197,12 @@ async fn free_held_keys(client: &Client, policy: &Policy) -> Result<(), SubmitEr
     }
 }
 
-/// Whether `listed` is a held key that no lookup will decide, and whose quarantine an operator has
-/// ended.
+/// Whether `listed` is a held key that is no payment, that no lookup will decide, and whose
+/// quarantine an operator has ended.
 fn is_free(client: &Client, endings: Endings<'_>, listed: &IndeterminateRecord) -> bool {
     awaiting_operator(endings.policy, listed, client.time()).is_some_and(|(tenant, route)| {
         endings.of(&tenant, route.settings, &route.name) == Some(EndedBy::Operator)
+            && !may_be_payment(endings.policy, &route)
     })
 }
 

@@ -3,7 +3,7 @@
 const assert = require("node:assert/strict");
 const { check, click, follow, run, see } = require("./browser.cjs");
 
-const ACKNOWLEDGEMENT = "I know that the owner sent it first";
+const NOTICE = "Only the status will be stored";
 
 async function openCompletion(page, key) {
   await follow(page, key);
@@ -15,21 +15,15 @@ async function openCompletion(page, key) {
 
 run(async (signIn, [address]) => {
   let page = await signIn(address, "ops", "#/indeterminate");
-  let completions = 0;
-  page.on("request", (it) => (completions += Number(it.url().endsWith("/resolve"))));
   await openCompletion(page, "shared");
   await check(page, "A stranger may have sent 1 key first");
-  await click(page, "Complete 1 record");
-  assert.ok(await page.getByLabel(ACKNOWLEDGEMENT).evaluate((it) => it.validity.valueMissing));
-  assert.equal(completions, 0);
-  await page.getByLabel(ACKNOWLEDGEMENT).check();
+  assert.equal(await page.getByText(NOTICE).count(), 1);
   await click(page, "Complete 1 record");
   await page.getByRole("dialog").waitFor({ state: "detached" });
-  assert.equal(completions, 1);
 
   page = await signIn(address, "ops", "#/indeterminate");
   await openCompletion(page, "private");
-  assert.equal(await page.getByLabel(ACKNOWLEDGEMENT).count(), 0);
+  assert.equal(await page.getByText(NOTICE).count(), 0);
   await click(page, "Complete 1 record");
   await page.getByRole("dialog").waitFor({ state: "detached" });
 });

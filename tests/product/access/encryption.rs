@@ -333,11 +333,15 @@ fn operators_see_and_use_the_original_key_under_key_digests() {
         let listed: Value = export().await.parse().unwrap();
         assert_eq!(listed["key"], "private-key");
 
+        let mut approves = Value::Null;
         let selectors = [&["record"][..], &["tenant", "operation", "key"]];
         for (fields, (operator, status)) in selectors.iter().zip([("ops", 202), ("second", 200)]) {
             let mut body = json!({ "verdict": "released", "reason": "checked", "force": true });
             fields.iter().chain(&["fence"]).for_each(|field| body[field] = listed[field].clone());
-            assert_eq!(admin_post(&cluster, operator, "resolve", &body).await.status, status);
+            body["approves"] = approves;
+            let response = admin_post(&cluster, operator, "resolve", &body).await;
+            assert_eq!(response.status, status);
+            approves = response.json()["pending_approval"]["id"].clone();
         }
         assert!(!on_disk(&cluster, "private-"));
     });
@@ -360,7 +364,7 @@ fn an_undecryptable_approval_request_hides_no_record_and_approves_nothing() {
         until("it is listed", async || get("records").await["records"][0].is_object()).await;
         let listed = &get("records").await["records"][0];
         let record = format!("record?record={}", listed["record"].as_str().unwrap());
-        let release = json!({
+        let mut release = json!({
             "record": listed["record"], "fence": listed["fence"],
             "verdict": "released", "force": true, "reason": "checked",
         });
@@ -378,7 +382,9 @@ fn an_undecryptable_approval_request_hides_no_record_and_approves_nothing() {
         assert_eq!(refused.code(), "config-mismatch");
 
         reload_keys(&cluster, &["cd", "ab"]).await;
-        assert_eq!(get(&record).await["pending_approval"]["by"], "ops");
+        let pending = &get(&record).await["pending_approval"];
+        assert_eq!(pending["by"], "ops");
+        release["approves"] = pending["id"].clone();
         assert_eq!(admin_post(&cluster, "second", "resolve", &release).await.status, 200);
     });
 }

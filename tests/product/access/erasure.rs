@@ -39,9 +39,14 @@ fn files_with(cluster: &Cluster, node: usize, text: &str) -> String {
     String::from_utf8(found.stdout).unwrap()
 }
 
-async fn erase(cluster: &Cluster, flags: &str) -> Value {
+async fn erase(cluster: &Cluster, flags: &str) -> Result<String, String> {
     let command = format!("records erase {flags} --reason asked --json --api {}", cluster.api(0));
-    serde_json::from_str(&cluster.cli(&command).await.unwrap()).unwrap()
+    cluster.cli(&command).await
+}
+
+/// The JSON on the first line of the command's output.
+fn report(output: &str) -> Value {
+    serde_json::from_str(output.lines().next().unwrap()).unwrap()
 }
 
 #[test]
@@ -62,7 +67,7 @@ fn erased_bytes_leave_every_node_including_one_that_was_down_and_crashes() {
         }
 
         // This erases nothing, but moves the records to tables and blob files.
-        let nothing = erase(&cluster, "--tenant nobody --wait 1m").await;
+        let nothing = report(&erase(&cluster, "--tenant nobody --wait 1m").await.unwrap());
         assert_eq!(nothing["files"]["wiped"], json!([1, 2, 3]), "{nothing}");
         store(&cluster, "a", &secret, 12).await;
         for node in 0..3 {
@@ -75,7 +80,9 @@ fn erased_bytes_leave_every_node_including_one_that_was_down_and_crashes() {
 
         cluster.stop(2).await;
         cluster.ready().await;
-        let erased = erase(&cluster, "--tenant a").await;
+        let failure = erase(&cluster, "--tenant a").await.unwrap_err();
+        assert!(failure.contains("node 3 is unreachable"), "{failure}");
+        let erased = report(&failure);
         assert_eq!((&erased["erased"], &erased["files"]["complete"]), (&json!(3), &json!(false)));
         let progress = format!("records/erasure?id={}", erased["erasure"]);
         let partial = json!({ "complete": false, "wiped": [1, 2], "pending": [], "unknown": [3] });

@@ -14,7 +14,12 @@ const RESOLVE: &str = "records/resolve";
 
 /// Account scope leaves the operation out of the record's ID, so it must be read from the record.
 fn approval_policy(role_of_bob: &str) -> String {
-    let admins = [admin("ops", "operator"), admin("bob", role_of_bob), admin("vic", "viewer")];
+    let admins = [
+        admin("ops", "operator"),
+        admin("eve", "operator"),
+        admin("bob", role_of_bob),
+        admin("vic", "viewer"),
+    ];
     let operation = "[[operation]]\nname = \"orders\"\nmatch = \"POST /orders\"\n\
                      scope = \"account\"\nmax_execution = \"5m\"\nsecond_approval = true\n";
     policy(&["a"], &(admins.concat() + operation))
@@ -79,7 +84,7 @@ fn a_release_needs_two_operators_and_survives_the_first_ones_node() {
         assert_eq!(vic.get("records").await["records"][0]["pending_approval"]["by"], "ops");
         assert_eq!(order.deliver(cluster.gateway(1)).await.code(), "outcome-indeterminate");
 
-        assert_eq!(bob.post(RESOLVE, &first).await.json()["state"], "released");
+        assert_eq!(bob.approve(RESOLVE, &first).await.json()["state"], "released");
         let decision = &vic.get(RECORD).await["history"][0];
         assert_eq!(decision["by"], "bob");
         assert_eq!(decision["reason"], "checked (requested by ops: lost)");
@@ -102,7 +107,7 @@ fn forcing_forgetting_and_withdrawn_requests_do_not_avoid_the_approval() {
         Order::new("k").path("/orders?status=504").deliver(cluster.gateway(0)).await;
         let (unforced, forced) = (release(ops, false).await, release(ops, true).await);
         assert_eq!(ops.post(RESOLVE, &unforced).await.status, 202);
-        assert!(bob.post(RESOLVE, &unforced).await.text().contains("may still be executing"));
+        assert!(bob.approve(RESOLVE, &unforced).await.text().contains("may still be executing"));
         assert!(bob.post(RESOLVE, &forced).await.text().contains("is not forced"));
 
         let mut request = json!({ "record": forced["record"], "reason": "it executed" });
@@ -122,7 +127,7 @@ fn forcing_forgetting_and_withdrawn_requests_do_not_avoid_the_approval() {
             until("the role changes", || async { bob.get("whoami").await["role"] == role }).await;
         };
         assign("viewer").await;
-        assert!(ops.post(RESOLVE, &forced).await.text().contains("no longer an operator"));
+        assert!(ops.approve(RESOLVE, &forced).await.text().contains("no longer an operator"));
         assign("operator").await;
 
         let mut complete = unforced;
@@ -131,6 +136,67 @@ fn forcing_forgetting_and_withdrawn_requests_do_not_avoid_the_approval() {
         request["fence"] = ops.post(RESOLVE, &complete).await.json()["fence"].clone();
         assert_eq!(ops.post("records/forget", &request).await.status, 202);
         assert_eq!(ops.get(RECORD).await["state"], "completed");
-        assert_eq!(bob.post("records/forget", &request).await.json()["state"], "forgotten");
+        assert_eq!(bob.approve("records/forget", &request).await.json()["state"], "forgotten");
+    });
+}
+
+#[test]
+fn approvals_of_a_withdrawn_request_release_nothing() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = Setup::single(approval_policy("operator"), upstream.address).start().await;
+        let [ops, bob, eve] = ["ops", "bob", "eve"].map(|name| Admin(name, cluster.api(0)));
+        let order = Order::new("k").path("/orders?status=504");
+        order.deliver(cluster.gateway(0)).await;
+        let request = release(bob, true).await;
+        let mut approval = request.clone();
+        approval["approves"] =
+            bob.post(RESOLVE, &request).await.json()["pending_approval"]["id"].take();
+        let withdrawal = json!({ "record": request["record"], "reason": "it executed" });
+        assert_eq!(bob.post("records/reject", &withdrawal).await.status, 200);
+
+        for colleague in [ops, eve] {
+            assert!(colleague.post(RESOLVE, &approval).await.text().contains("withdrawn"));
+        }
+        assert_eq!(ops.get(RECORD).await["pending_approval"], Value::Null);
+
+        // The same request again has another ID, and repeating it approves nothing.
+        until("it is accepted", async || bob.post(RESOLVE, &request).await.status == 202).await;
+        assert!(eve.post(RESOLVE, &approval).await.text().contains("withdrawn"));
+        assert_eq!(eve.post(RESOLVE, &request).await.status, 409);
+        assert_eq!(order.deliver(cluster.gateway(0)).await.code(), "outcome-indeterminate");
+
+        let record = ops.get(RECORD).await;
+        let command = format!(
+            "records resolve --api {} --record {} --fence {} --released --force --reason seen \
+             --approve {}",
+            cluster.api(0),
+            record["record"].as_str().unwrap(),
+            record["fence"],
+            record["pending_approval"]["id"].as_str().unwrap(),
+        );
+        assert!(cli(&cluster, &command).await.starts_with("released"));
+    });
+}
+
+#[test]
+fn many_releases_are_approved_with_the_file_of_the_first_operator() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = Setup::single(approval_policy("operator"), upstream.address).start().await;
+        let api = cluster.api(0);
+        Order::new("k").path("/orders?status=504").deliver(cluster.gateway(0)).await;
+        let ops = Admin("ops", api);
+        until("it is listed", async || ops.get("records").await["records"][0].is_object()).await;
+
+        let request = "records release --tenant a --force --reason lost --for-approval rows";
+        let requested = cli(&cluster, &format!("{request} --api {api}")).await;
+        assert!(requested.contains("1 awaiting a second approval"), "{requested}");
+
+        std::fs::write(cluster.folder.path().join("token"), "bob").unwrap();
+        let approval = "records resolve --file rows --reason seen --token-file token";
+        let approved = cli(&cluster, &format!("{approval} --api {api}")).await;
+        assert!(approved.contains("1 released"), "{approved}");
+        assert_eq!(ops.get(RECORD).await["history"][0]["reason"], "seen (requested by ops: lost)");
     });
 }

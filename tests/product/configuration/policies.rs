@@ -122,7 +122,7 @@ fn live_keys_lose_their_protection_only_if_the_operator_accepts_it() {
 }
 
 #[test]
-fn restarted_node_uses_the_cluster_policy_over_its_own_file() {
+fn restarted_node_uses_the_cluster_policy_over_its_outdated_file() {
     run(async {
         let upstream = Upstream::start().await;
         let mut cluster = start(3, &upstream).await;
@@ -131,13 +131,10 @@ fn restarted_node_uses_the_cluster_policy_over_its_own_file() {
         assert_eq!(cluster.stop(2).await, Some(0));
         let applied = cluster.apply(0, &of(&["a", "b"], ""), false).await;
         assert_eq!(applied.status.as_u16(), 200, "{}", applied.text());
-        fs::write(cluster.folder.path().join("other.toml"), of(&["c"], RENAMED)).unwrap();
-        cluster.start_under(Some("other.toml"), 2, &[]);
+        cluster.start(2, &[]);
         cluster.node_ready(2).await;
         until("it has caught up", || async { status(cluster.gateway(2), "b").await == 201 }).await;
-        assert_eq!(status(cluster.gateway(2), "c").await, 401);
         assert!(order.post(cluster.gateway(2)).await.is_replay());
-        assert!(cluster.log(2).contains("differs from the active policy"), "{}", cluster.log(2));
         let key = fresh_key();
         let claim = json!({ "operation": "charge", "key": key, "attempt": "one", "payload": 1 });
         let claimed = claims(cluster.api(2), "b", "/v1/claims", &claim).await.unwrap();
@@ -296,7 +293,9 @@ fn operators_check_apply_and_show_a_policy_on_the_command_line() {
         let config = cluster.folder.path().join("1.toml").display().to_string();
         let refused = said(&command(&["apply", &broken, "--config", &config], ""), 1);
         assert!(refused.contains(&format!("{broken}:1:11: error[wrong-value]")), "{refused}");
-        let applied = said(&command(&["apply", &next, "--config", &config], ""), 0);
+        let again = ["apply", &next, "--config", &config, "--revive-credentials"];
+        assert!(said(&command(&again[..4], ""), 1).contains("revoked access"));
+        let applied = said(&command(&again, ""), 0);
         assert!(applied.contains("version 4 is active"), "{applied}");
         until("there is an admin again", || async {
             command(&["show", "--api", &api], "ops").status.code() == Some(0)

@@ -110,6 +110,8 @@ fn second_operator_approves_only_the_same_correction() {
         let correct = async |admin: Admin, status: u16| {
             let mut body: Value = forget.clone();
             (body["verdict"], body["response"]) = (json!("corrected"), json!({ "status": status }));
+            let record = admin.get("record?tenant=a&operation=orders&key=charged").await;
+            body["approves"] = record["pending_approval"]["id"].clone();
             admin.post("records/resolve", &body).await.status
         };
         assert_eq!([correct(ops, 201).await, correct(ops, 201).await], [202; 2]);

@@ -295,7 +295,8 @@ fn a_new_key_needs_both_approvers_and_the_record_shows_both_charges_until_it_is_
         let record = shop.record().await;
         for (new_key, status) in [(false, 409), (true, 200)] {
             let body = json!({ "record": record["record"], "fence": record["fence"], "force": true,
-                "verdict": "released", "reason": "agreed", "new_key": new_key });
+                "verdict": "released", "reason": "agreed", "new_key": new_key,
+                "approves": record["pending_approval"]["id"] });
             assert_eq!(shop.admin("bob").post("records/resolve", &body).await.status, status);
         }
         assert_eq!(shop.pay(1).await.status, 201);

@@ -210,14 +210,17 @@ impl Cluster {
         self.nodes[index].process = Some(process);
     }
 
-    /// Applies a policy through a node as the admin "ops", and returns the response.
+    /// Applies a policy through a node as the admin "ops", and returns the response. It may be an
+    /// earlier version.
     pub(crate) async fn apply(
         &self,
         index: usize,
         policy: &str,
         abandon: bool,
     ) -> http::HttpResponse {
-        let body = json!({ "policy": policy, "abandon_old_names": abandon }).to_string();
+        let body =
+            json!({ "policy": policy, "abandon_old_names": abandon, "revive_credentials": true });
+        let body = body.to_string();
         let headers = [("authorization", "Bearer ops"), ("content-type", "application/json")];
         let api = self.api(index);
         http::send(api, Method::POST, "/v1/admin/policy", &headers, body).await.unwrap()

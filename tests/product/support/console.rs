@@ -43,6 +43,15 @@ impl Admin {
         self.send(Method::POST, path, body.to_string()).await
     }
 
+    /// Posts `body` as the approval of the request that awaits one for the same action.
+    pub(crate) async fn approve(self, path: &str, body: &Value) -> HttpResponse {
+        let unnamed = self.post(path, body).await;
+        assert_eq!(unnamed.status, 409, "{unnamed:?}");
+        let mut body = body.clone();
+        body["approves"] = unnamed.json()["pending_approval"]["id"].clone();
+        self.post(path, &body).await
+    }
+
     /// Waits for the newest feature version, before which no request details are stored.
     pub(crate) async fn features_active(self) {
         super::until("the feature version is active", || async {

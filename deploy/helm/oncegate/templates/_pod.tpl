@@ -46,7 +46,9 @@ spec:
         - name: POD_NAME
           valueFrom:
             fieldRef: { fieldPath: metadata.name }
-        {{- if not $isNode }}
+        {{- if $isNode }}
+        - { name: ONCEGATE_FIRST_POLICY_ONLY, value: "true" }
+        {{- else }}
         - { name: STATE_DIRECTORY, value: /var/lib/oncegate }
         {{- end }}
         {{- range $all.extraEnv }}

@@ -1,14 +1,20 @@
-//! Lets an import resolve a request that was unfinished in the backup of a restored cluster.
+//! Lets an import finish what a restore has left open: a request that was unfinished in the backup,
+//! or a held key that an operator has completed without a body.
 
 use protocol::Fingerprint;
+use protocol::cause::Cause;
 use protocol::internal::command::{Import, Replay, Verdict};
 use protocol::internal::lineage::Handover;
+use protocol::internal::record::Generation;
 use protocol::internal::{Command, Outcome, Record, RequestDigest};
+use protocol::response::StoredBody;
 
 use crate::api::admin::Call;
 use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::claim_input::normalized_fingerprint;
+
+const REASON: &str = "imported after a restore";
 
 /// Returns whether the record now has the imported outcome, from this call or an earlier one.
 pub(super) async fn resolve(
@@ -16,27 +22,49 @@ pub(super) async fn resolve(
     call: &Call<'_>,
     import: Import,
 ) -> Result<bool, Problem> {
-    let Import { name, operation, print, response, .. } = import;
-    let found = store.read(&name, call.deadline).await?;
-    let is_same_request = |stored: &RequestDigest| {
-        [stored.fingerprint, Fingerprint::UNKNOWN].contains(&print.fingerprint)
-            || normalized_fingerprint(stored) == normalized_fingerprint(&print)
+    let found = store.read(&import.name, call.deadline).await?;
+    let generation = found.record.as_ref().and_then(Record::generation);
+    let Some(generation) = generation.filter(|it| it.operation == import.operation) else {
+        return Ok(false);
     };
-    let restored = found.record.as_ref().and_then(Record::generation).filter(|it| {
-        it.id.epoch() < found.basis.epoch && it.operation == operation && is_same_request(&it.print)
-    });
-    let Some(generation) = restored else { return Ok(false) };
-    if let Some(stored) = Replay::stored_in(generation) {
-        return Ok(stored.response == response);
-    }
-    let command = Command::Resolve {
-        name,
-        fence: generation.fence,
-        verdict: Verdict::Completed(response),
-        by: call.admin.name.clone(),
-        reason: "imported after a restore".to_owned(),
-        force: false,
-        handover: Handover::None,
+    let supplies_body = supplies_body(&import, generation);
+    let Import { name, print, response, .. } = import;
+    let is_restored = generation.id.epoch() < found.basis.epoch
+        && (print.fingerprint == Fingerprint::UNKNOWN
+            || is_same_request(&generation.print, &print));
+
+    let fence = generation.fence;
+    let by = call.admin.name.clone();
+    let reason = REASON.to_owned();
+    let command = match Replay::stored_in(generation) {
+        _ if supplies_body => Command::Correct { name, fence, response, by, reason },
+        _ if !is_restored => return Ok(false),
+        Some(stored) => return Ok(stored.response == response),
+        None => Command::Resolve {
+            name,
+            fence,
+            verdict: Verdict::Completed(response),
+            by,
+            reason,
+            force: false,
+            handover: Handover::None,
+        },
     };
     Ok(matches!(store.submit(command, call.deadline).await?.outcome, Outcome::Resolved { .. }))
+}
+
+/// Whether `generation` is a held key that was completed with the import's status and no body. The
+/// same fingerprint proves that the key's first sender is the caller whom the import names.
+fn supplies_body(import: &Import, generation: &Generation) -> bool {
+    let Some(Replay { response, .. }) = Replay::stored_in(generation) else { return false };
+    let has_body = matches!(&response.body, StoredBody::Whole(body) if !body.is_empty());
+    generation.cause() == Cause::Quarantined
+        && !has_body
+        && response.status == import.response.status
+        && is_same_request(&generation.print, &import.print)
+}
+
+fn is_same_request(stored: &RequestDigest, imported: &RequestDigest) -> bool {
+    stored.fingerprint == imported.fingerprint
+        || normalized_fingerprint(stored) == normalized_fingerprint(imported)
 }

@@ -154,9 +154,11 @@ async fn approval_needs_another_person_and_a_requester_who_still_operates_the_te
     let other_subject = sign(&with(ann.clone(), "sub", json!("ann")));
     let (ann, bob) = (sign(&ann), sign(&provider.claims("bob", &["team"])));
     for (key, requester) in [("1", vec![&*ann, &renamed, &other_subject]), ("2", vec!["own"; 2])] {
-        let release = with(released(&served.lose("A", key).await, "A"), "force", json!(true));
+        let mut release = with(released(&served.lose("A", key).await, "A"), "force", json!(true));
         for token in requester {
-            assert_eq!(served.resolve(token, release.clone()).await.0, 202);
+            let (status, response) = served.resolve(token, release.clone()).await;
+            assert_eq!(status, 202);
+            release["approves"] = response["pending_approval"]["id"].clone();
         }
         for settings in ["role = 'viewer'", "role = 'operator'\ntenants = ['B']"] {
             let (_, problem) = under(settings).resolve("ops", release.clone()).await;

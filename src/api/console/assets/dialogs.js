@@ -47,7 +47,7 @@ export function actionButtons(context, records) {
     );
   const pending = records.filter((it) => it.pending_approval);
   const others = pending.filter((it) => it.pending_approval?.by !== context.admin.name);
-  // Repeating a pending action would approve it without showing the request.
+  // A pending action can only be approved or rejected.
   const rest = records.filter((it) => !it.pending_approval);
   const unfinished = rest.filter((it) => it.progress?.can_resume);
   const running = unfinished.filter((it) => it.resumable || it.state === "claimed");
@@ -116,7 +116,7 @@ async function complete(records) {
           "The remaining steps will not run. Close the journal in the application first, so " +
             "that a handler that is still running starts none.",
         ),
-      senderAcknowledgement(records),
+      unprovenSenders(records),
       h(
         "div.response-head",
         {},
@@ -145,32 +145,23 @@ async function complete(records) {
   };
 }
 
-/**
- * The form cannot be submitted until its box is checked.
- * @param {AdminRecord[]} records
- */
-function senderAcknowledgement(records) {
+/** @param {AdminRecord[]} records */
+function unprovenSenders(records) {
   const unproven = records.filter((it) => it.sender_unproven);
   const keys = unproven.map((it) => h("li", {}, code(it.key)));
   return (
     unproven.length > 0 &&
     notice(
-      "bad",
+      "warn",
       h("strong", {}, `A stranger may have sent ${plural(unproven.length, "key")} first.`),
       h(
         "p",
         {},
-        "The first sender after the restore gets this response. ",
+        "Only the status will be stored, without the headers and the body. ",
         code("oncegate records import"),
-        " gives it only to the owner.",
+        " gives the whole response to the owner.",
       ),
       records.length > 1 && h("ul.keys", { tabindex: 0, "aria-label": "Shared keys" }, keys),
-      h(
-        "label.row",
-        {},
-        h("input", { type: "checkbox", required: true }),
-        "I know that the owner sent it first",
-      ),
     )
   );
 }
@@ -283,11 +274,12 @@ function approve(records) {
       pendingAcknowledgement(records),
     ],
     change: ({ fence, pending_approval: request }) => {
-      const { action, force, new_key, abandon, finding } = request ?? {};
-      if (action === "forget") return [action, { fence }];
-      if (action === "resume") return [action, { force }];
-      if (action === "decide") return [action, { fence, ...finding, process_ended: true }];
-      return ["resolve", { fence, verdict: "released", force, new_key, abandon }];
+      const { id: approves, action, force, new_key, abandon, finding } = request ?? {};
+      if (action === "forget") return [action, { approves, fence }];
+      if (action === "resume") return [action, { approves, force }];
+      if (action === "decide")
+        return [action, { approves, fence, ...finding, process_ended: true }];
+      return ["resolve", { approves, fence, verdict: "released", force, new_key, abandon }];
     },
     verify: async (record) => {
       if (record.pending_approval?.action === "correct")

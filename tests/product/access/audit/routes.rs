@@ -64,8 +64,11 @@ fn every_route_that_changes_something_is_audited() {
         let (cluster, ops) = start(&upstream, "second_approval = true\n").await;
         Order::new("done").deliver(cluster.gateway(0)).await;
         let record = ops.get("record?tenant=a&operation=orders&key=done").await;
-        let forget = json!({ "record": record["record"], "fence": record["fence"], "reason": "r" });
-        assert_eq!(Admin("bob", ops.1).post("records/forget", &forget).await.status, 202);
+        let mut forget =
+            json!({ "record": record["record"], "fence": record["fence"], "reason": "r" });
+        let requested = Admin("bob", ops.1).post("records/forget", &forget).await;
+        assert_eq!(requested.status, 202);
+        forget["approves"] = requested.json()["pending_approval"]["id"].take();
 
         let mut covered = BTreeSet::from(READ_ONLY);
         let release = release(&cluster, "a", "k", "r").await;

@@ -202,6 +202,37 @@ fn check_and_apply_warn_of_a_rename_without_the_line() {
 }
 
 #[test]
+fn money_operation_with_live_keys_is_renamed_only_with_the_line() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let money = |name, path| operation(name, path, "money = true");
+        let cluster = start(1, &with(&money("payouts", "/pay")), &upstream).await;
+        let check = async |policy: &str| {
+            imports::post(&cluster, "policy", &json!({ "policy": policy, "check": true })).await
+        };
+        let renamed = with(&money("transfers", "/pay"));
+        assert_eq!(check(&renamed).await.status, 200);
+
+        assert!(Job::new("payouts", "live").run(&cluster).await);
+        for next in [&renamed, &with(&money("transfers", "/transfers"))] {
+            let refusal = cluster.apply(0, next, false).await;
+            assert!(
+                refusal.status == 409 && refusal.text().contains("former_names"),
+                "{refusal:?}"
+            );
+        }
+        let without_workers = renamed.replace(r#", "claims""#, "");
+        let removed = with(&operation("mails", "/mails", ""));
+        for next in [without_workers, removed] {
+            assert_eq!(check(&next).await.status, 200, "{next}");
+        }
+
+        apply(&cluster, &format!("{renamed}{DECLARED}")).await;
+        assert!(!Job::new("transfers", "live").run(&cluster).await);
+    });
+}
+
+#[test]
 fn records_of_both_names_are_erased_and_found_by_either() {
     run(async {
         let upstream = Upstream::start().await;

@@ -94,7 +94,7 @@ fn revoked_key_never_returns() {
         host.cli("policy apply policy.toml").await;
         drop(node);
         let node = host.deploy(edit(&host, &both.replace('\n', "\r\n"))).await;
-        node.logs("can bring back a revoked key").await;
+        node.logs("differs from the active policy").await;
         assert_revoked(node).await;
         let stale = both.clone() + KEYED_BY_BODY;
         host.refuses(edit(&host, &stale), "would undo changes to tenant").await;

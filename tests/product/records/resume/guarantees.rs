@@ -96,7 +96,8 @@ fn after_a_failover_unfinished_requests_wait_for_two_operators() {
             assert_eq!(accept(name).await.status, status);
         }
         assert_eq!(post(&cluster, "waiting").await.code(), "outcome-indeterminate");
-        assert_eq!(accept("bob").await.json()["requests"], 1);
+        let accepted = Admin("bob", ops.1).approve("records/accept-database", &body).await;
+        assert_eq!(accepted.json()["requests"], 1);
         for key in ["waiting", "late"] {
             assert_eq!(post(&cluster, key).await.status, 201);
             let header = last_header(&upstream);

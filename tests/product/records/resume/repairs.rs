@@ -199,7 +199,8 @@ fn decision_is_checked_approved_and_audited() {
             ("bob", result("\"sent-as-81\""), 200, "\"needs_retry\":true"),
             ("bob", result("\"sent-as-81\""), 409, "stale-fence"),
         ] {
-            let body = decision(&record, &fields);
+            let mut body = decision(&record, &fields);
+            body["approves"] = shown(ops, "k").await["pending_approval"]["id"].clone();
             let response = Admin(admin, ops.1).post("records/decide", &body).await;
             assert!(response.status == status && response.text().contains(text), "{response:?}");
         }

@@ -113,7 +113,8 @@ fn mark_stays_with_its_record_when_authentication_changes() {
 
                 let completion = json!({
                     "record": record["record"], "fence": record["fence"], "reason": "checked",
-                    "verdict": "completed", "response": { "status": 201 }, "dry_run": true,
+                    "verdict": "completed", "response": { "status": 201, "json": "receipt" },
+                    "dry_run": true,
                 });
                 let ops = Admin("ops", cluster.api(0));
                 let rehearsed = ops.post("records/resolve", &completion).await.json();

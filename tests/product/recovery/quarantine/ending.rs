@@ -202,13 +202,14 @@ fn deadline_of_lookups_is_shown_and_follows_the_policy() {
 }
 
 #[test]
-fn held_money_keys_are_counted_beforehand_and_named_when_they_are_freed() {
+fn held_money_keys_outlast_the_quarantine_until_they_are_released() {
     run(async {
         let upstream = Upstream::start().await;
         let money = "[[operation]]\nname = 'orders'\nmatch = 'POST /orders'\nmoney = true\n\
                      references = ['/item']\n";
         let rules = policy(&["a", "b"], &(admin("ops", "operator") + money));
-        let (cluster, _) = restored([rules.clone(), rules], &upstream, &[]).await;
+        let lost = Order::new("book").body(r#"{"item":"book"}"#);
+        let (cluster, _) = restored([rules.clone(), rules], &upstream, &[&lost]).await;
         assert!(!cli(&cluster, "status").await.unwrap().contains("money"));
 
         // More than a page of other keys precedes the payments.
@@ -237,20 +238,28 @@ fn held_money_keys_are_counted_beforehand_and_named_when_they_are_freed() {
             assert_eq!(warning.contains(r#"its operations are ["orders""#), warns, "{warning}");
         }
 
-        let ended = cli(&cluster, "end-quarantine --force --reason x --tenant b").await.unwrap();
-        assert!(ended.contains("2 held money keys are freed"), "{ended}");
-        assert!(ended.contains("orders, tenant b, key desk, /item = desk"), "{ended}");
-        assert!(!ended.contains("book") && !ended.contains('\u{1b}'), "{ended}");
-        until("the keys are free", async || {
-            get(&cluster, "cluster").await["quarantine"]["held_money_keys"]["count"] == 1
-        })
-        .await;
+        let ended = cli(&cluster, "end-quarantine --force --reason x").await.unwrap();
+        assert!(ended.contains("3 held money keys are waiting"), "{ended}");
+        let payments = ["book", "desk", "lamp"];
+        until("the other keys are free", async || held_keys(&cluster).await == payments).await;
+        assert_eq!(lost.deliver(cluster.gateway(0)).await.code(), "outcome-indeterminate");
+        assert_eq!(Order::new("new").deliver(cluster.gateway(0)).await.status, 201);
 
-        let ended = cli(&cluster, "end-quarantine --force --reason x --json").await.unwrap();
-        let freed = serde_json::from_str::<Value>(&ended).unwrap()["freed_money_keys"].take();
-        let book = json!({
-            "tenant": "a", "operation": "orders", "key": "book", "references": { "/item": "book" },
-        });
-        assert_eq!(freed, json!({ "count": 1, "complete": true, "keys": [book] }));
+        let release = async |options: &str| {
+            let api = cluster.api(0);
+            cluster.cli(&format!("records release --api {api} --reason unpaid {options}")).await
+        };
+        assert!(release("--force").await.unwrap_err().contains("required"));
+        let selection = "--cause quarantined --tenant b";
+        assert!(release(selection).await.unwrap_err().contains("may still be executing"));
+        let rehearsed = release(&format!("{selection} --force --dry-run")).await.unwrap();
+        assert!(rehearsed.contains("2 would be released"), "{rehearsed}");
+        assert_eq!(held_keys(&cluster).await, payments);
+
+        release(&format!("{selection} --force")).await.unwrap();
+        assert_eq!(held_keys(&cluster).await, ["book"]);
+        let desk = Order::new("desk").tenant("b").body(r#"{"item":"desk"}"#);
+        assert_eq!(settled(&cluster, &desk).await.status, 201);
+        assert_eq!(upstream.executions("book"), 1);
     });
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{get, held_keys, lookup_api, restored, settled};
 use crate::support::cluster::Cluster;
 use crate::support::console::{Admin, Scenario};
-use crate::support::http::{Order, send};
+use crate::support::http::{HttpResponse, Order, send};
 use crate::support::policy::{admin, api_key, policy};
 use crate::support::upstream::Upstream;
 use crate::support::{run, until};
@@ -86,15 +86,30 @@ async fn with_held_keys(upstream: &Upstream) -> (Cluster, [Order; 2]) {
     (cluster, [shared, private])
 }
 
+/// Imports `order` with the key `shared`, as a request of the passthrough caller `user`.
+async fn import(ops: Admin, user: &str, order: &Order, response: &Value) -> HttpResponse {
+    let headers = json!({ "headers": { "Authorization": format!("Bearer {}", api_key(user)) } });
+    let credential = ops.post("credential", &headers).await.json();
+    let line = json!({
+        "tenant": "shop", "operation": "orders", "key": "shared", "response": response,
+        "credential": credential["credential"],
+        "request": {
+            "method": "POST", "target": order.path, "content_type": "application/json",
+            "body": order.body,
+        },
+    });
+    ops.post("records/import", &line).await
+}
+
 pub(super) async fn record_of(cluster: &Cluster, key: &str) -> Value {
     get(cluster, &format!("records?key={key}")).await["records"][0].clone()
 }
 
 #[test]
-fn only_a_key_that_strangers_share_warns_of_its_completion() {
+fn only_a_key_that_strangers_share_is_completed_without_a_body() {
     run(async {
         let upstream = Upstream::start().await;
-        let (cluster, [owner, _]) = with_held_keys(&upstream).await;
+        let (cluster, [owner, private]) = with_held_keys(&upstream).await;
         let ops = Admin("ops", cluster.api(0));
 
         for (key, is_shared) in [("shared", true), ("private", false)] {
@@ -111,7 +126,8 @@ fn only_a_key_that_strangers_share_warns_of_its_completion() {
             assert!(released["state"] == "released" && released["warning"].is_null(), "{released}");
 
             body["verdict"] = json!("completed");
-            body["response"] = json!({ "status": 201 });
+            body["response"] =
+                json!({ "status": 201, "headers": [["location", "/receipt"]], "json": "receipt" });
             for dry_run in [true, false] {
                 body["dry_run"] = json!(dry_run);
                 let completed = ops.post("records/resolve", &body).await.json();
@@ -121,6 +137,21 @@ fn only_a_key_that_strangers_share_warns_of_its_completion() {
             assert!(record_of(&cluster, key).await["sender_unproven"].is_null());
         }
 
+        assert_eq!(settled(&cluster, &private).await.json(), "receipt");
+        let stranger = Order::new("shared").tenant("bob");
+        let withheld = settled(&cluster, &stranger).await;
+        assert_eq!(withheld.code(), "response-not-replayable");
+        assert!(!format!("{withheld:?}").contains("receipt"), "{withheld:?}");
+
+        // An import supplies the body only if it names the key's first sender.
+        let response = json!({ "status": 201, "json": "Bob's own" });
+        assert_eq!(import(ops, "ann", &owner, &response).await.status, 409);
+        assert_eq!(import(ops, "bob", &owner, &response).await.status, 200);
+        until("the body is replayed", async || {
+            settled(&cluster, &stranger).await.text().contains("Bob's own")
+        })
+        .await;
+
         // The way back from a mistaken completion.
         let record = record_of(&cluster, "shared").await;
         let correction = json!({
@@ -128,7 +159,6 @@ fn only_a_key_that_strangers_share_warns_of_its_completion() {
             "verdict": "corrected", "response": { "status": 409, "json": "withdrawn" },
         });
         assert_eq!(ops.post("records/resolve", &correction).await.json()["state"], "corrected");
-        let stranger = Order::new("shared").tenant("bob");
         until("the stranger gets the correction", || async {
             settled(&cluster, &stranger).await.text().contains("withdrawn")
         })
@@ -201,18 +231,7 @@ fn an_import_takes_a_shared_key_from_the_stranger_and_the_cli_advises_it() {
             assert!(output.status.success() && stderr.contains("records import"), "{stderr}");
         }
 
-        let headers =
-            json!({ "headers": { "Authorization": format!("Bearer {}", api_key("ann")) } });
-        let credential = ops.post("credential", &headers).await.json();
-        let line = json!({
-            "tenant": "shop", "operation": "orders", "key": "shared", "response": response,
-            "credential": credential["credential"],
-            "request": {
-                "method": "POST", "target": owner.path, "content_type": "application/json",
-                "body": owner.body,
-            },
-        });
-        let imported = ops.post("records/import", &line).await;
+        let imported = import(ops, "ann", &owner, &response).await;
         assert_eq!(imported.status, 200, "{}", imported.text());
         assert_eq!(settled(&cluster, &owner).await.json(), "Ann's receipt");
         assert_eq!(settled(&cluster, &owner.tenant("bob")).await.code(), "key-reused");
@@ -222,7 +241,7 @@ fn an_import_takes_a_shared_key_from_the_stranger_and_the_cli_advises_it() {
 
 #[test]
 #[ignore = "needs Chromium"]
-fn the_console_completes_a_shared_key_only_after_an_acknowledgement() {
+fn the_console_says_that_a_shared_key_keeps_no_body() {
     let browser = Scenario::find("strangers.cjs");
     run(async {
         let upstream = Upstream::start().await;
