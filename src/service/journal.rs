@@ -9,7 +9,7 @@ use cluster::meta::{EndedScope, Quarantine};
 use metrics::{counter, gauge};
 use protocol::internal::Command;
 use protocol::internal::journal::{Access, Journal, JournalClaim, Marker, Progress, Sender};
-use protocol::internal::steps::Report;
+use protocol::internal::steps::{Report, Step};
 use protocol::{Millis, RecordName, Timestamp};
 
 pub(crate) use self::operation::ResumingOperation;
@@ -152,6 +152,14 @@ pub(crate) fn reported(
         }
         (command, _) => command,
     }
+}
+
+/// Whether the step `name` is a transaction that has committed without its result, as when the
+/// process died in a hook after the commit. Running it again would repeat its writes.
+pub(crate) fn is_committed_without_result(report: &Report, name: &str) -> bool {
+    let is_open_transaction =
+        |step: &Step| step.state == "open" && step.kind.as_deref() == Some("transaction");
+    report.steps.iter().flatten().any(|step| step.name == name && is_open_transaction(step))
 }
 
 /// The error for the client of a request that waits for an operator.

@@ -23,6 +23,7 @@ use crate::api::record_view::time;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::{Code, Problem};
+use crate::service::journal::is_committed_without_result;
 
 /// The longest result that fits into an attempt's header.
 const RESULT_BYTES_MAX: usize = 2048;
@@ -165,6 +166,11 @@ pub(in crate::api) async fn decide_step(
     if found.check(&Steering::Resume)?.as_number() != body.fence {
         return Err(stale());
     }
+    if body.verdict != StepVerdict::Happened && found.has_committed(&body.step) {
+        let detail = "this step's transaction has committed, so running it again would repeat its \
+                      writes; do what its hook has left undone, and decide that it happened";
+        return Err(Problem::new(Code::StateConflict, detail));
+    }
     let action = Steering::Decide(Box::new(StepDecision {
         step: body.step.clone(),
         start: body.start.clone(),
@@ -240,6 +246,12 @@ impl<'a> Found<'a> {
     fn check(&self, action: &Steering) -> Result<Fence, Problem> {
         let generation = steerable(self.at.time, self.at.epoch, Some(&self.record), action);
         generation.map(|it| it.fence).map_err(refusal)
+    }
+
+    fn has_committed(&self, step: &str) -> bool {
+        let journal = self.record.generation().and_then(|it| it.journal.as_ref());
+        let report = journal.and_then(|journal| journal.steps.report.as_ref());
+        report.is_some_and(|report| is_committed_without_result(report, step))
     }
 
     /// Submits the action once, because a repeat could undo another operator's.

@@ -7,6 +7,8 @@ use protocol::internal::next::Reason;
 use protocol::internal::record::Generation;
 use protocol::internal::steps::{DecisionStatus, Steps};
 
+use crate::service::journal::is_committed_without_result;
+
 pub(crate) fn advice(reason: Reason, generation: &Generation) -> &'static str {
     let steps = generation.journal.as_ref().map(|journal| &journal.steps);
     let is_undecided = steps.is_some_and(|steps| steps.pending_decision().is_none());
@@ -106,7 +108,14 @@ fn remedy(steps: &Steps, is_lost: bool) -> &'static str {
     if steps.decision.iter().any(|decision| decision.status == DecisionStatus::LibraryTooOld) {
         return "The application's library is too old for decisions. Upgrade it, and resume.";
     }
+    let is_committed = steps.report.as_ref().is_some_and(|report| {
+        is_committed_without_result(report, report.step.as_deref().unwrap_or_default())
+    });
     match steps.report.as_ref().and_then(|report| report.reason.as_deref()).unwrap_or_default() {
+        "unrepeatable" if is_committed => {
+            "The step's transaction has committed, but a hook after that commit may not have \
+             finished. Do what the hook has left undone, and then decide that the step happened."
+        }
         // A step that the new database lacks is opened without proof that it had begun.
         "unrepeatable" | "expired" if is_lost => {
             "The step may have started before the database changed, and is not safe to repeat. \

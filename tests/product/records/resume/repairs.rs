@@ -220,6 +220,24 @@ fn decision_is_checked_approved_and_audited() {
 }
 
 #[test]
+fn transaction_that_died_in_its_hook_cannot_run_again() {
+    run(async {
+        let (cluster, ops) = start_at(Upstream::start().await.address, "").await;
+        let step = json!({ "name": "receipt", "kind": "transaction", "state": "open",
+            "start": "5d1c" });
+        let report = json!({ "step": "receipt", "reason": "unrepeatable", "steps": [step] });
+        attempt(&cluster, "k", &with_report(BLOCKED, &report)).await;
+        let record = shown(ops, "k").await;
+        assert!(record["next"]["advice"].as_str().unwrap().contains("has committed"), "{record}");
+
+        let again = decision(&record, &json!({ "verdict": "again", "process_ended": true }));
+        assert!(ops.post("records/decide", &again).await.text().contains("repeat its writes"));
+        let happened = decision(&record, &json!({ "result_json": "null" }));
+        assert_eq!(ops.post("records/decide", &happened).await.status, 200);
+    });
+}
+
+#[test]
 fn decision_travels_until_a_handler_reports_on_it() {
     run(async {
         let (mut cluster, ops) = start_at(Upstream::start().await.address, "").await;
