@@ -99,6 +99,57 @@ async function strayWriteIsRefused(it: Library, name: string): Promise<void> {
   assert.equal(await rowsOf(row), 1);
 }
 
+async function anotherPoolCannotWriteInAStep(it: Library, name: string): Promise<void> {
+  const other = await open(name, url, 2);
+  const row = newRow();
+  const write = async (db: unknown): Promise<void> =>
+    void (await other.insert(db, { ...row, run: randomUUID() }));
+  try {
+    for (const mistake of [() => write(other.root), () => other.hold(write)]) {
+      const attempt = await begin(it);
+      await assert.rejects(attempt.transaction("save", mistake), (error: Error) =>
+        /"save" writes outside.* call or callOnce/.test(String(error.cause ?? error)),
+      );
+      assert.deepEqual([await attempt.finish(400), await rowsOf(row)], ["incomplete", 0]);
+    }
+
+    const attempt = await begin(it);
+    await attempt.transaction("read", () => other.raw(other.root, "SELECT 1"));
+    await attempt.callOnce("log", () => other.hold(write));
+    const audit = (): unknown => attempt.callOnce("audit", () => write(other.root), { payload: 1 });
+    await attempt.transaction("save", audit, { withCalls: true });
+    await write(other.root);
+    const unrecorded = await new Journal(it.source).beginHeader(undefined);
+    await unrecorded.transaction("save", () => write(other.root));
+    assert.deepEqual([await attempt.finish(201), await rowsOf(row)], ["complete", 4]);
+  } finally {
+    await other.close();
+  }
+}
+
+async function otherRequestsWriteBesideAStep(it: Library, name: string): Promise<void> {
+  const other = await open(name, url, 1);
+  type Callbacks = { query(text: string, done: (error: unknown) => void): void };
+  const pool = (Reflect.get(other.root as object, "pool") ?? other.root) as Callbacks;
+  const readAndWrite = (): Promise<unknown> =>
+    new Promise((resolve) =>
+      pool.query("SELECT 1", () => pool.query("DELETE FROM payments WHERE false", resolve)),
+    );
+
+  // The step opens the pool's only connection, and releases it to the waiting request.
+  const held = gate();
+  const request = held.opened.then(readAndWrite);
+  const step = (await begin(it)).transaction("save", async () => {
+    await other.hold(async (db) => {
+      held.open();
+      await other.raw(db, "SELECT 1");
+    });
+    assert.ifError(await request);
+    assert.match(String(await readAndWrite()), /"save" writes outside/);
+  });
+  await step.finally(() => other.close());
+}
+
 async function theLibrarysResultsAreRecorded(it: Library, name: string): Promise<void> {
   const row = newRow();
   const attempt = await begin(it);
@@ -350,6 +401,8 @@ const CHECKS: [(it: Library, name: string) => Promise<void>, string[]][] = [
   [leftoverWorkCommitsNothing, []],
   [stalledWorkWritesNothingAfterATakeover, []],
   [strayWriteIsRefused, []],
+  [anotherPoolCannotWriteInAStep, ["prisma", "typeorm", "knex"]],
+  [otherRequestsWriteBesideAStep, names.filter((name) => name !== "pg" && name !== "mysql2")],
   [theLibrarysResultsAreRecorded, []],
   [savepointsBelongToTheStep, ["pg", "mysql2"]],
   [adapterRefusesATransaction, ["pg"]],

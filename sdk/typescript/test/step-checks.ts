@@ -143,6 +143,28 @@ test("a connection from before the step cannot write in it", async () => {
   await write().finally(() => connection.release());
 });
 
+test("a client without a pool cannot write in a step", async (context) => {
+  const client = new pg.Client({ connectionString });
+  await client.connect();
+  context.after(() => client.end());
+  const write = (): Promise<unknown> => client.query("DELETE FROM oncegate_steps WHERE false");
+  const attempt = await journal.beginHeader(newHeader());
+  await assert.rejects(attempt.transaction("save", write), /"save" writes outside/);
+  await write();
+});
+
+test("a step may write through a pool's wrapper of its connection", async () => {
+  const connect = async () => {
+    const client = await pool.connect();
+    const query = (text: string, values?: unknown[]) =>
+      sleep(0).then(() => client.query(text, values));
+    return { query, release: (destroy?: boolean) => client.release(destroy) };
+  };
+  const attempt = await new Journal({ connect }).beginHeader(newHeader());
+  await attempt.transaction("save", (db) => db.query("DELETE FROM oncegate_steps WHERE false"));
+  assert.equal(await attempt.finish(201), "complete");
+});
+
 test("other code may write on the connection that a step's read releases", async (context) => {
   const small = new pg.Pool({ connectionString, max: 2 });
   context.after(() => small.end());

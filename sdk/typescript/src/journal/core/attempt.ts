@@ -314,6 +314,7 @@ export class Attempt<C = Connection> {
     }
 
     work.hasLoan = database.lendsConnections;
+    work.isRepeatable = recorder !== undefined;
     const perform = async (db: C): Promise<string> => {
       if (this.#progress.isReported) throw startedLate(work.step);
       const result = await this.#perform(work, () => action(db));

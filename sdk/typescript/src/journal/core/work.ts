@@ -13,6 +13,8 @@ export class Work {
   hasOutsideEffect = false;
   /** The adapter has lent this work a connection of its driver, so no other one is the step's. */
   hasLoan = false;
+  /** The request has a journal, so a later attempt may run this transaction's work again. */
+  isRepeatable = false;
   /** The step fails with this, even if the work catches it. */
   violation?: JournalError;
   /** The states of the calls that this transaction's work has reached. */
@@ -41,11 +43,11 @@ export class Work {
   }
 
   checkStrayWrite(): void {
-    const { name, kind } = this.step;
-    if (kind !== "transaction") return;
+    if (!this.isRepeatable) return;
     throw new JournalError(
-      `the step "${name}" writes outside its transaction, which a later attempt would ` +
-        "repeat; use the transaction that the step's work is given",
+      `the step "${this.step.name}" writes outside its transaction, which a later attempt would ` +
+        "repeat; use the transaction that the step's work is given, or write to another " +
+        "database in a call or callOnce step",
     );
   }
 

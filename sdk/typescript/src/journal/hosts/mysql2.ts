@@ -1,14 +1,7 @@
 import type { Adapter } from "../core/adapter.js";
+import { watchConnectionsLike, watchPoolsLike } from "./drivers.js";
 import { warnOfChange } from "./private.js";
-import {
-  checkRoot,
-  fromMysql,
-  intercept,
-  lend,
-  observe,
-  refuseWritesOfConnection,
-  refuseWritesOfPool,
-} from "./shared.js";
+import { checkRoot, fromMysql, intercept, lend, observe } from "./shared.js";
 
 interface MysqlConnection {
   query(text: string): Promise<unknown>;
@@ -31,16 +24,12 @@ export function mysql2Adapter<C extends MysqlConnection>(pool: MysqlPool<C>): Ad
       count();
       return proceed();
     });
-    refuseWritesOfPool(pool);
-    intercept(pool, "getConnection", async (proceed) => {
-      const connection = (await proceed()) as C;
-      refuseWritesOfConnection(connection);
-      return connection;
-    });
+    watchPoolsLike(pool.pool);
   });
 
   async function borrow<T>(work: (connection: C) => Promise<T>): Promise<T> {
     const connection = await pool.getConnection();
+    watchConnectionsLike(Reflect.get(connection, "connection"));
     try {
       const result = await work(connection);
       connection.release();

@@ -1,4 +1,3 @@
-import { AsyncResource } from "node:async_hooks";
 import type { EventEmitter } from "node:events";
 
 import {
@@ -13,15 +12,10 @@ import {
 } from "../core/adapter.js";
 import { JournalError } from "../core/errors.js";
 import { transactionEnded } from "../core/work.js";
+import { watchConnectionsLike, watchPoolsLike } from "./drivers.js";
 import { Groups } from "./pg-groups.js";
 import { Prepared } from "./pg-prepared.js";
-import {
-  intercept,
-  lend,
-  observe,
-  refuseWritesOfConnection,
-  refuseWritesOfPool,
-} from "./shared.js";
+import { lend, observe } from "./shared.js";
 
 export function pgAdapter(pool: Pool): Adapter<Connection> {
   async function borrow<T>(work: (connection: Connection) => Promise<T>): Promise<T> {
@@ -48,8 +42,8 @@ export function pgAdapter(pool: Pool): Adapter<Connection> {
   }
   const releases = observe(pool, (count) => {
     (pool as Partial<EventEmitter>).on?.("release", count);
-    // A test double keeps its own methods.
-    if (!Object.hasOwn(pool, "query")) refuseStrayWrites(pool);
+    (pool as Partial<EventEmitter>).on?.("acquire", watchConnectionsLike);
+    watchPoolsLike(pool);
   });
 
   const prepared = new Prepared();
@@ -90,17 +84,6 @@ export function pgAdapter(pool: Pool): Adapter<Connection> {
   };
   batchings.set(adapter, batching);
   return adapter;
-}
-
-function refuseStrayWrites(pool: Pool): void {
-  refuseWritesOfPool(pool);
-  (pool as Partial<EventEmitter>).on?.("acquire", refuseWritesOfConnection);
-
-  // A waiting callback would run in the context of whoever releases a connection, such as a step.
-  intercept(pool, "connect", (proceed, args) => {
-    if (typeof args[0] === "function") args[0] = AsyncResource.bind(args[0] as () => void);
-    return proceed();
-  });
 }
 
 type Work = (db: Connection) => Promise<void>;

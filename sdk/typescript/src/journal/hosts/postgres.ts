@@ -1,5 +1,5 @@
 import type { Adapter } from "../core/adapter.js";
-import { currentWork } from "../core/context.js";
+import { currentWork, outsideSteps } from "../core/context.js";
 import { Answer } from "../core/host.js";
 import { warnOfChange } from "./private.js";
 import { checkRoot, intercept, lend, observe } from "./shared.js";
@@ -35,8 +35,8 @@ interface Options {
 const UNPIPELINED = { onexecute: () => false };
 
 const poolers = new WeakMap<object, Pooler>();
-/** The handlers of pools and of reserved connections, which are in no step's transaction. */
-const outsideHandlers = new WeakSet<object>();
+/** The handlers of the steps' transactions, and of their savepoints. */
+const stepHandlers = new WeakSet<object>();
 
 /** Takes the `sql` function of postgres.js. A transaction step gets a `TransactionSql`. */
 export function postgresAdapter<T extends Statements>(sql: Postgres<T>): Adapter<T> {
@@ -45,6 +45,7 @@ export function postgresAdapter<T extends Statements>(sql: Postgres<T>): Adapter
   poolers.set(sql, pooler);
   return {
     dialect: "postgresql",
+    lendsConnections: true,
     async query(text, values, db) {
       const options = db ? undefined : UNPIPELINED;
       const send = async (): Promise<unknown> =>
@@ -59,7 +60,7 @@ export function postgresAdapter<T extends Statements>(sql: Postgres<T>): Adapter
       const hold = (): Promise<void> => new Promise((resolve) => !isLost && resolve());
       try {
         await pooler.during(() =>
-          sql.begin("", (db) => lend(db, work, () => isLost).finally(hold)),
+          sql.begin("", (db) => lend(allowWrites(db), work, () => isLost).finally(hold)),
         );
       } finally {
         isLost = true;
@@ -68,11 +69,6 @@ export function postgresAdapter<T extends Statements>(sql: Postgres<T>): Adapter
     // The pool has no events, so this counts the transactions that get a connection.
     progress: observe(sql, (count) => {
       refuseStrayWrites(sql);
-      intercept(sql, "reserve", async (proceed) => {
-        const reserved = (await proceed()) as Statements;
-        refuseStrayWrites(reserved);
-        return reserved;
-      });
       intercept(sql, "begin", (proceed, args) => {
         checkStrayWrite();
         const work = args.pop() as (db: T) => unknown;
@@ -86,24 +82,37 @@ export function postgresAdapter<T extends Statements>(sql: Postgres<T>): Adapter
   };
 }
 
-/** No hook can replace the `sql` function itself, but each of its queries starts in `handle`. */
+/** No hook can replace a `sql` function, but the queries of every client start in `handle`. */
 function refuseStrayWrites(sql: Statements): void {
   const unsent = sql.unsafe("", [] as never) as Query;
   if (!unsent.handle || !unsent.handler || !unsent.strings) {
     warnOfChange("postgres.js's queries", "a step can write outside its transaction unnoticed");
     return;
   }
-  outsideHandlers.add(unsent.handler);
 
   const prototype = Object.getPrototypeOf(unsent) as object;
   observe(prototype, () =>
     intercept(prototype, "handle", (proceed, _, query) => {
       const { handler = {}, strings = [], executed } = query as Query;
-      const isOutside = currentWork() && !executed && outsideHandlers.has(handler);
+      const isOutside = currentWork()?.hasLoan && !executed && !stepHandlers.has(handler);
       if (isOutside && isWrite(strings.join("?"))) checkStrayWrite();
       return proceed();
     }),
   );
+}
+
+/** Marks a step's transaction, and each savepoint that its work opens. */
+function allowWrites<T extends Statements>(db: T): T {
+  const { handler = {} } = db.unsafe("", [] as never) as Query;
+  stepHandlers.add(handler);
+  intercept(db, "savepoint", (proceed, args) => {
+    const work = args.at(-1) as (inner: T) => unknown;
+    // As a template's tag, it runs only that statement.
+    if (typeof work !== "function") return outsideSteps(proceed);
+    args[args.length - 1] = (inner: T) => work(allowWrites(inner));
+    return proceed();
+  });
+  return db;
 }
 
 /**

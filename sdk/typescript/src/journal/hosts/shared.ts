@@ -1,10 +1,10 @@
 /** What the adapters have in common. They describe each library's types, and import none. */
 
 import type { Result } from "../core/adapter.js";
-import { currentWork } from "../core/context.js";
+import { outsideSteps } from "../core/context.js";
 import type { Dialect } from "../core/dialect.js";
 import { transactionEnded } from "../core/work.js";
-import { checkStatement, checkStrayWrite, isWrite } from "./writes.js";
+import { checkStatement } from "./writes.js";
 
 type Method = (...args: unknown[]) => unknown;
 
@@ -67,29 +67,8 @@ export function intercept(
   });
 }
 
-/** Makes a transaction step throw before it writes through this pool. */
-export function refuseWritesOfPool(pool: object): void {
-  refuseWrites(pool, () => currentWork() !== undefined);
-}
-
-/** Does the same for a connection, on which another library could run the step's transaction. */
-export function refuseWritesOfConnection(connection: object): void {
-  observe(connection, () => {
-    // An own method stands for an application's wrapper, behind which statements are not batched.
-    const layer = Object.create(Object.getPrototypeOf(connection) as object) as object;
-    Object.setPrototypeOf(connection, layer);
-    const owner = Object.hasOwn(connection, "query") ? connection : layer;
-    refuseWrites(owner, () => currentWork()?.hasLoan === true && !lent.has(connection));
-  });
-}
-
-function refuseWrites(target: object, isOutsideStep: () => boolean): void {
-  for (const name of ["query", "execute"]) {
-    intercept(target, name, (proceed, [query]) => {
-      if (isOutsideStep() && isWrite(textOf(query))) checkStrayWrite();
-      return proceed();
-    });
-  }
+export function isLent(connection: object): boolean {
+  return lent.has(connection);
 }
 
 /**
@@ -120,16 +99,20 @@ export async function lend<C extends object>(
         apply(method, _, args: unknown[]) {
           if (STATEMENT_METHODS.includes(name)) check(textOf(args[0]));
           if (CONTROL_METHODS.has(name)) check(CONTROL_METHODS.get(name));
-          return method.apply(connection, args);
+          const send = (): unknown => method.apply(connection, args);
+          // The connection may be a wrapper, whose driver must not take this for a stray write.
+          return name === "query" || name === "execute" ? outsideSteps(send) : send();
         },
       });
     },
   });
-  lent.add(connection);
+  // A connection of mysql2/promise offers the one that it wraps.
+  const forms = [connection, Object(Reflect.get(connection, "connection")) as object];
+  for (const form of forms) lent.add(form);
   try {
     await work(loan);
   } finally {
-    lent.delete(connection);
+    for (const form of forms) lent.delete(form);
     isReturned = true;
   }
 }
