@@ -177,7 +177,7 @@ def test_a_commit_through_another_session_is_refused(
             other.commit()
 
     attempt = journal.begin(HEADER)
-    with pytest.raises(JournalError, match="another session"):
+    with pytest.raises(JournalError, match=r"another session.* call or call_once step"):
         attempt.transaction("save", save, final_on=Exception)
     db.connection()  # This is the same connection, from the pool.
     db.commit()

@@ -66,7 +66,8 @@ class _Watch:
     def _refuse(self) -> None:
         assert self.guarded
         problem = "commits through another session, which a resend would repeat"
-        self.refusal = JournalError(f"step {self.guarded.name!r} {problem}; {REMEDY}")
+        remedy = f"{REMEDY}, or write to another database in a call or call_once step"
+        self.refusal = JournalError(f"step {self.guarded.name!r} {problem}; {remedy}")
         raise self.refusal
 
 
