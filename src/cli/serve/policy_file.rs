@@ -9,10 +9,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use cluster::SubmitError;
 use cluster::meta::{Meta, PolicyDocument};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 use super::edit::{DEPLOYED, Edit, TIMEOUT};
 use crate::cli::{data_dir, read_text};
@@ -22,6 +24,8 @@ use crate::service::backend::{Store, latest_metadata};
 use crate::service::policy::{ApplyError, difference, edits, is_earlier_version};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+const FILE_POLL: Duration = Duration::from_secs(1);
 
 /// How long the node waits for a majority before it says why it serves no clients.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,6 +40,13 @@ pub(super) struct PolicyFile {
     copy: PathBuf,
     /// That copy, if the file has been edited since.
     previous: Option<String>,
+}
+
+/// The active version and the file's time. The two are compared again when either changes.
+#[derive(PartialEq)]
+struct State {
+    version: u64,
+    modified: Option<SystemTime>,
 }
 
 impl PolicyFile {
@@ -73,28 +84,48 @@ impl PolicyFile {
             }
             context.client_gate.open();
         }
-        self.save_applied_edits(&backend).await;
+        self.save_known_files(&backend).await;
     }
 
-    /// Suppose that an operator edits the file and runs `policy apply`. The next edit starts from
-    /// that text, and must not seem to undo somebody else's change.
-    async fn save_applied_edits(&self, backend: &Store) {
-        let mut seen = version(&backend.meta().borrow());
-        while let Some(active) = next_policy(backend, seen).await {
-            seen = active.version;
+    /// Saves each file that the cluster has had as a policy, whether it arrives before or after
+    /// `policy apply`. The next edit starts from that text, and must not seem to undo somebody
+    /// else's change. Nor must the file itself, once the history has dropped its version.
+    async fn save_known_files(&self, backend: &Store) {
+        let mut saved = self.text.clone();
+        let mut examined = self.state(backend).await;
+        loop {
+            if let Ok(None) = timeout(FILE_POLL, next_policy(backend, examined.version)).await {
+                return;
+            }
+            let state = self.state(backend).await;
+            if state == examined {
+                continue;
+            }
+            examined = state;
+
             let path = self.path.clone();
-            let read = move || read_text(&path).ok().filter(|text| *text == active.text);
-            if let Ok(Some(text)) = tokio::task::spawn_blocking(read).await {
-                self.save(text).await;
+            let read = spawn_blocking(move || read_text(&path).ok());
+            let Ok(Some(text)) = read.await else { continue };
+            let edit = Edit { previous: &saved, wanted: &text };
+            if text != saved && is_known(&edit, backend).await.unwrap_or(false) {
+                self.save(text.clone()).await;
+                saved = text;
             }
         }
+    }
+
+    async fn state(&self, backend: &Store) -> State {
+        let path = self.path.clone();
+        let modified = spawn_blocking(move || fs::metadata(path).ok()?.modified().ok()).await;
+        let version = version(&backend.meta().borrow());
+        State { version, modified: modified.ok().flatten() }
     }
 
     /// A full disk must not stop the node, so a failure is only reported.
     async fn save(&self, text: String) {
         let copy = self.copy.clone();
         let write = move || data_dir::replace(&copy, &text);
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+        if let Ok(Err(error)) = spawn_blocking(write).await {
             tracing::warn!(%error, "the next start may not notice an edit of the policy file");
         }
     }

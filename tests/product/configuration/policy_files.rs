@@ -130,6 +130,25 @@ fn key_that_was_added_last_is_revoked_by_removing_it() {
 }
 
 #[test]
+fn file_that_arrives_after_its_version_is_the_base_of_the_next_edit() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let mut cluster = Setup::single(of(&["a"]), upstream.address).start().await;
+        let applied = of(&["a", "b", "c"]);
+        apply(&cluster, &applied, "").await.unwrap();
+        until("the key works", async || status(&cluster, 0, "b").await == 201).await;
+
+        fs::write(cluster.folder.path().join("policy.toml"), &applied).unwrap();
+        let copy = cluster.folder.path().join("data/1/deployed-policy.toml");
+        let is_saved = async || fs::read_to_string(&copy).unwrap() == applied;
+        until("the node has saved the file", is_saved).await;
+
+        restart_until_ready(&mut cluster, 0, &of(&["a", "c"])).await;
+        assert_eq!(status(&cluster, 0, "b").await, 401);
+    });
+}
+
+#[test]
 fn file_is_not_applied_without_a_saved_copy_or_under_the_chart() {
     run(async {
         let upstream = Upstream::start().await;
