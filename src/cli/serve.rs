@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tracing::Level;
 use tracing::field::display;
 
-use self::options::NodeArgs;
+use self::options::{NodeArgs, switch};
 use self::policy_file::PolicyFile;
 use self::redeploy::Deployment;
 use super::listen::bind_table;
@@ -47,10 +47,6 @@ use crate::telemetry::{self, LogFormat};
 
 /// The delay before warning about a missing policy. A new cluster needs a moment to commit one.
 const POLICY_WAIT: Duration = Duration::from_secs(10);
-
-/// If it is set, only a new cluster uses the policy file of a node with `--config`. The chart sets
-/// it, because its hooks apply the policy.
-const FIRST_POLICY_ONLY: &str = "ONCEGATE_FIRST_POLICY_ONLY";
 
 /// The process file in the default command of the container image.
 const IMAGE_CONFIG: &str = "/etc/oncegate/oncegate.toml";
@@ -139,8 +135,10 @@ impl Setup {
         let api = bind_table(&options, "api", process.api.listen)?;
         let gateway = process.gateway.as_ref().map(|it| bind_table(&options, "gateway", it.listen));
         let (gateway, folder) = (gateway.transpose()?, folder(config));
+        // The chart sets this, because its hooks apply the policy.
+        let only_founds = switch("first-policy-only")?;
         let edits = match policy.zip(first.as_ref()) {
-            Some((file, first)) if variable(FIRST_POLICY_ONLY).is_none() => {
+            Some((file, first)) if !only_founds => {
                 Edits::WhileReplicating(PolicyFile::new(file, &first.policy.text, &node.data_dir))
             }
             _ => Edits::Never,

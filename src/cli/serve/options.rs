@@ -104,8 +104,7 @@ impl NodeArgs {
             settings.extend(option("set", &Some(given.clone()), setting)?);
         }
         let api_listen = option("api-listen", &self.api_listen, parse_socket_addr)?;
-        let switch = |it: &str| it.parse().map_err(|_| "must be true or false".to_owned());
-        let is_ephemeral = self.ephemeral || option("ephemeral", &None, switch)? == Some(true);
+        let is_ephemeral = self.ephemeral || switch("ephemeral")?;
         Ok(NodeOptions {
             upstreams,
             data_dir: data_dir.into(),
@@ -163,6 +162,12 @@ pub(super) fn option<T>(
         Some(text) => parse(text),
     };
     parsed.map(Some).map_err(|error| CliError::Message(format!("{source}: {error}")))
+}
+
+/// Whether the variable of the option `name` is `true`.
+pub(super) fn switch(name: &str) -> Result<bool, CliError> {
+    let parse = |text: &str| text.parse::<bool>().map_err(|_| "must be true or false".to_owned());
+    Ok(option(name, &None, parse)?.unwrap_or(false))
 }
 
 fn default_listen() -> Result<SocketAddr, CliError> {

@@ -164,5 +164,9 @@ fn file_is_not_applied_without_a_saved_copy_or_under_the_chart() {
         cluster.environment.push(("ONCEGATE_FIRST_POLICY_ONLY", "true"));
         restart_until_ready(&mut cluster, 0, &of(&["c"])).await;
         assert_eq!(version(&cluster).await, 1);
+
+        cluster.environment.push(("ONCEGATE_FIRST_POLICY_ONLY", "false"));
+        restart_until_ready(&mut cluster, 0, &(of(&["a", "b"]) + REFUNDS)).await;
+        assert_eq!(version(&cluster).await, 2);
     });
 }
