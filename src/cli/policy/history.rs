@@ -16,7 +16,7 @@ use crate::cli::admin_api::ApiArgs;
 use crate::cli::audit::ReasonArgs;
 use crate::cli::response::decode;
 use crate::cli::toml_text::escapable;
-use crate::service::policy::{difference, revived_access};
+use crate::service::policy::{difference, edits, revived_access};
 use crate::telemetry::text::printable;
 
 /// Allows for downloading the largest policy.
@@ -79,7 +79,7 @@ pub(super) fn show(args: &ShowArgs) -> Result<(), CliError> {
         return Ok(());
     }
     let shown: PolicyResponse<'_> = decode(&shown)?;
-    println!("# version {}, by {}", shown.version, json!(shown.author));
+    println!("{}", edits::heading(shown.version, shown.author));
     print!("{}", escapable(shown.policy));
     Ok(())
 }

@@ -81,7 +81,11 @@ impl<'a> Edit<'a> {
         PolicyDocument { text, version, author, .. }: &PolicyDocument,
     ) -> Result<Option<String>, ApplyError> {
         let named = |settings: &[String]| settings[..settings.len().min(NAMED_MAX)].join(", ");
-        let undone = edits::undone(self.previous, text, self.wanted);
+        // An edit of what `policy show` has printed starts from that version, not from the copy.
+        let heading = edits::heading(*version, author);
+        let is_current = self.wanted.lines().next() == Some(heading.as_str());
+        let base = if is_current { text.as_str() } else { self.previous };
+        let undone = edits::undone(base, text, self.wanted);
         if !undone.is_empty() {
             return Ok(Some(format!(
                 "{author:?} has applied version {version} since, and it would undo changes to {}",

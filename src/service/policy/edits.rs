@@ -2,10 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::json;
 use toml::Value;
 
 use super::access::items;
 use super::diff::Difference;
+
+/// The first line of the output of `policy show`.
+pub(crate) fn heading(version: u64, author: &str) -> String {
+    format!("# version {version}, by {}", json!(author))
+}
 
 /// The settings that changed from `base` to `active`, and have yet another value in `edited`.
 pub(crate) fn undone(base: &str, active: &str, edited: &str) -> Vec<String> {

@@ -149,6 +149,20 @@ fn file_that_arrives_after_its_version_is_the_base_of_the_next_edit() {
 }
 
 #[test]
+fn edit_of_the_shown_policy_may_remove_a_key_that_was_applied_since() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let mut cluster = Setup::single(of(&["a"]), upstream.address).start().await;
+        apply(&cluster, &of(&["a", "b", "c"]), "").await.unwrap();
+        let shown = cluster.cli(&format!("policy show --api {}", cluster.api(0))).await.unwrap();
+        let heading = shown.lines().next().unwrap();
+
+        restart_until_ready(&mut cluster, 0, &format!("{heading}\n{}", of(&["a", "c"]))).await;
+        assert_eq!(status(&cluster, 0, "b").await, 401);
+    });
+}
+
+#[test]
 fn file_is_not_applied_without_a_saved_copy_or_under_the_chart() {
     run(async {
         let upstream = Upstream::start().await;
