@@ -37,7 +37,7 @@ pub use self::fill::Fill;
 pub(crate) use self::manifest::{Manifest, legacy};
 #[cfg(feature = "testing")]
 pub(crate) use self::objects::{JournalObject, LegacyIndex};
-pub use self::objects::{ObjectStore, download, holds_backup, run_continuously, upload};
+pub use self::objects::{ObjectStore, download, holds_backup, is_in_use, run_continuously, upload};
 pub use self::recover::recover;
 pub use self::restore::{Restoration, begin_drill, begin_restore};
 pub use self::take::take;

@@ -44,6 +44,7 @@ pub(crate) use self::index::LegacyIndex;
 pub(crate) use self::journal::JournalObject;
 pub use self::location::holds_backup;
 pub(super) use self::location::probe;
+pub use self::outdated::is_in_use;
 pub use self::writer::upload;
 use super::{BackupError, failed};
 

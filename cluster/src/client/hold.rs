@@ -63,6 +63,11 @@ impl Client {
         }
     }
 
+    /// Whether this cluster is held because its backup location shows keys that it lacks.
+    pub fn is_outdated(&self) -> bool {
+        matches!(self.hold(), Some(Hold::Outdated(_)))
+    }
+
     /// Whether this cluster was restored as a drill.
     #[doc(hidden)]
     pub fn is_drill(&self) -> bool {

@@ -89,17 +89,16 @@ impl Evidence {
         let reason = match self {
             Self::LaterGrants => {
                 "its backup has keys that it lacks, so its nodes or copies of them have run on \
-                 older disks. Restore that backup into empty data directories"
+                 older disks. Restore that backup into empty data directories, or import the \
+                 missing keys and run `oncegate cluster accept-lost-keys`"
             }
             Self::Successor => {
                 "another cluster was restored from it, and has taken over its backup location. \
-                 Stop these nodes"
+                 Stop these nodes, and delete their data. Only if that cluster is gone for good, \
+                 import its keys and run `oncegate cluster accept-lost-keys`"
             }
         };
-        format!(
-            "this cluster executes no new key, because {reason}, or import the missing keys and \
-             run `oncegate cluster accept-lost-keys`"
-        )
+        format!("this cluster executes no new key, because {reason}")
     }
 }
 

@@ -3,12 +3,15 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use cluster::backup::is_in_use;
 use cluster::meta::Refusal;
 use cluster::{Client, SubmitError};
+use tokio::time::timeout;
 
 use super::backups::{load, runtime};
 use super::process_file::ProcessFileArgs;
 use crate::cli::{CliError, by_secret};
+use crate::net::object_storage::{Location, ObjectStorage, Retries};
 use crate::service::audit::{Ending, Entry, check_reason};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,14 +53,28 @@ pub(super) fn accept_lost_keys(args: &EndHoldArgs) -> Result<(), CliError> {
     let (process, options) = load(&args.process_file.path()?)?;
     let was_waiting = runtime()?.block_on(async {
         let remote = by_secret::reach(process, &options).await?;
-        let action = "cluster.accept-lost-keys";
-        let result =
-            end_hold(remote.client(), action, &args.reason, Client::accept_lost_keys).await;
+        let client = remote.client();
+        let result = if client.is_outdated() && has_rival(options.backup.clone()).await {
+            Err("another cluster is running and backs up to this location, so both would execute \
+                 the same keys; stop one of them, and delete its data"
+                .to_owned())
+        } else {
+            let action = "cluster.accept-lost-keys";
+            end_hold(client, action, &args.reason, Client::accept_lost_keys).await
+        };
         remote.stop().await;
         result.map_err(CliError::Message)
     })?;
     report(was_waiting, "including the lost ones that were not imported", "this command");
     Ok(())
+}
+
+/// A location that does not answer shows no other cluster, so the operator's word stands.
+async fn has_rival(location: Option<Location>) -> bool {
+    let Some(location) = location else { return false };
+    eprintln!("checking that no other cluster uses the backup location");
+    let store = ObjectStorage::new(location, Retries::Few);
+    matches!(timeout(TIMEOUT, is_in_use(&store)).await, Ok(Ok(true)))
 }
 
 /// Returns whether the cluster was held.

@@ -145,7 +145,7 @@ impl Deployment {
             loop {
                 tokio::time::sleep(HOLD_NOTICE_INTERVAL).await;
                 let Some(reason) = client.hold_reason() else { return };
-                if client.former_peer().await.is_some() {
+                if client.is_outdated() || client.former_peer().await.is_some() {
                     tracing::error!("{reason}");
                     continue;
                 }

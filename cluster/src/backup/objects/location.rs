@@ -103,9 +103,8 @@ pub(super) async fn obstacle_to_takeover(
                  ends; use an empty location to back up now",
             ))
         }
-        _ if !client.control().status.awaits_restore() && !client.is_drill() => {
-            Ok(Some("use an empty location"))
-        }
+        _ if client.is_outdated() => Ok(Some("stop these nodes")),
+        _ if client.hold().is_none() => Ok(Some("use an empty location")),
         _ => Ok(Some("restore it first")),
     }
 }

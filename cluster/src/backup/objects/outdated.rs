@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use super::ObjectStore;
+use super::download::has_writer;
 use super::history::History;
 use super::index::Index;
 use super::location::METADATA_TIMEOUT;
@@ -63,6 +64,18 @@ pub(super) async fn hold_if_replaced(
         hold(client, Evidence::Successor, index.backup_id()).await.map_err(of(ShardId::META))?;
     }
     Ok(())
+}
+
+/// Whether a running cluster, even an idle one, backs up to `store`. A held cluster writes nothing,
+/// so it would be another one. The check writes to the location, and takes several seconds.
+///
+/// # Errors
+/// If the location cannot be read or written.
+pub async fn is_in_use(store: &dyn ObjectStore) -> Result<bool, BackupError> {
+    match Index::newest(store).await? {
+        Some((_, index, _)) => has_writer(store, index.at).await,
+        None => Ok(false),
+    }
 }
 
 /// Holds the cluster and stops the backup. Returns `false` if a member is too old for that.

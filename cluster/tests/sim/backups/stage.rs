@@ -68,10 +68,6 @@ async fn boot(host: &mut Host, location: Location) {
     machine.spawn(async move { run_continuously(&client, "simulated", &location).await });
 }
 
-fn is_outdated(client: &Client) -> bool {
-    client.hold_reason().is_some_and(|reason| reason.contains("accept-lost-keys"))
-}
-
 pub(super) async fn status_of(machine: &Machine, client: Client) -> BackupStatus {
     let status = machine.spawn(async move { client.backup_status().await });
     status.await.ok().flatten().unwrap_or_default()
@@ -124,7 +120,7 @@ impl Stage {
         let began = Instant::now();
         for node in 0..FIRST {
             let client = self.process(node).await.unwrap().1;
-            while client.readiness() != Readiness::Ready && !is_outdated(&client) {
+            while client.readiness() != Readiness::Ready && !client.is_outdated() {
                 assert!(began.elapsed() < TIMEOUT, "node {node}: {:?}", client.readiness());
                 sleep(POLL).await;
             }
@@ -142,7 +138,7 @@ impl Stage {
     pub(super) async fn is_outdated(&self) -> bool {
         let mut is_held = false;
         for node in 0..FIRST {
-            is_held |= self.process(node).await.is_some_and(|(_, client)| is_outdated(&client));
+            is_held |= self.process(node).await.is_some_and(|(_, client)| client.is_outdated());
         }
         is_held
     }
@@ -170,7 +166,7 @@ impl Stage {
             let Some((machine, client)) = self.process(number as usize % FIRST).await else {
                 continue;
             };
-            if is_outdated(&client) {
+            if client.is_outdated() {
                 let client = client.clone();
                 let accept = async move {
                     client.accept_lost_keys(gateway::now() + Duration::from_secs(2)).await

@@ -183,6 +183,30 @@ fn backup_stops_if_the_lost_keys_are_in_shards_that_the_snapshot_lacks() {
 }
 
 #[test]
+fn lost_node_stays_held_while_its_successor_runs() {
+    run(async {
+        let mut scenario = Scenario::start().await;
+        scenario.pay("before", 1).await;
+        backed_up(&scenario.cluster).await;
+        scenario.cluster.kill(0);
+
+        let location = scenario.path("backup").display().to_string();
+        let rules = policy(&["a"], &admin("ops", "operator"));
+        let mut successor = prepare(rules, &scenario.upstream, &location);
+        successor.start(0, &[]);
+        await_readiness(&successor, 0, &["restore it first"]).await;
+        succeed(&successor, &format!("restore {location}")).await;
+        backed_up(&successor).await;
+
+        scenario.cluster.start(0, &[]);
+        await_readiness(&scenario.cluster, 0, &["restored from it"]).await;
+        let accept = "cluster accept-lost-keys --config 1.toml --reason mistaken";
+        assert!(scenario.cluster.cli(accept).await.unwrap_err().contains("is running"));
+        backed_up(&successor).await;
+    });
+}
+
+#[test]
 fn lost_node_that_boots_after_its_restore_executes_nothing() {
     run(async {
         let mut scenario = Scenario::start().await;
