@@ -28,10 +28,10 @@ const QUORUM_POLL: Duration = Duration::from_millis(50);
 /// Takes this node's [first look](crate::meta::FirstLook). The backup's writer repeats it in
 /// every round, and reports its errors.
 pub(super) async fn look_at_start(client: &Client, store: &dyn ObjectStore) {
-    // Without a quorum, no shard could be compared, and none can grant a key either.
     while client.latest_metadata(clock::now() + METADATA_TIMEOUT).await.is_err() {
         tokio::time::sleep(QUORUM_POLL).await;
     }
+    client.router().first_look.begin();
     if let Err(error) = look(client, store).await {
         tracing::debug!(%error, "the first look at the backup has ended");
     }
