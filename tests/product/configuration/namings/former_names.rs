@@ -134,7 +134,8 @@ fn live_key_keeps_its_journal_and_its_forwarded_key() {
             }
             order.post(cluster.gateway(0)).await;
             let job = Job::new(sent, "k");
-            let grant = job.claim(&cluster).await.json();
+            let with_journal = job.clone().with("journal_database", "a".into());
+            let grant = with_journal.claim(&cluster).await.json();
             assert_eq!(call(&cluster, "/unknown", &job.holding(&grant)).await.status, 200);
             journals.push(crate::records::resume::identity(grant["journal"].as_str().unwrap()));
         }
