@@ -16,7 +16,7 @@ trap 'rm -rf "$work"' EXIT
 tree=$work/tree
 
 # The release's programs and pages. The manual's tests belong to its pages.
-released=(README.md docs examples tests/manual scripts/ci/test-manual.sh
+released=(README.md docs examples tests/manual
     sdk/{docs,examples,typescript/examples,{go,java,python,rust,typescript}/README.md})
 mapfile -t example_tests < <(grep -v '^#' "$root/scripts/ci/previous-release/examples.txt")
 
@@ -31,8 +31,6 @@ git -C "$root" ls-files -z --cached --others --exclude-standard |
 (cd "$tree" && rm -rf "${released[@]}")
 git -C "$root" archive "$release" "${released[@]}" | tar -x -C "$tree"
 
-# The release's manual has no --ephemeral, which is an upgrade step inside a container.
-export ONCEGATE_EPHEMERAL=true
 # A build of this checkout would have today's examples.
 unset SDK_BUILD
 # Under these, pytest words its failures otherwise than the exceptions expect.
