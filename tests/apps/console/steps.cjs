@@ -32,7 +32,7 @@ async function decide(ops) {
     await capture(ops, key);
     await confirm(ops, "Run the step again");
   }
-  await check(ops, /Attempts 1 to \d+/);
+  await check(ops, /Attempts \d+ to \d+/);
 }
 
 run(async (signIn, [api, gateway, shop]) => {

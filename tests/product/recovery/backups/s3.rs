@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 
-use super::continuous::{backed_up, fails_with, prepare, restart};
+use super::continuous::{backed_up, prepare, restart};
 use super::{fail, recreate, succeed};
 use crate::access::encryption::{ENCRYPTION, write_keys};
 use crate::support::cluster::{Cluster, Setup};
@@ -28,6 +28,17 @@ pub(super) async fn start(upstream: &Upstream, shards: u16, bucket: Option<&Mock
     write_keys(&cluster, &["ab"]);
     restart(&mut cluster).await;
     assert_eq!(Order::new("k").deliver(cluster.gateway(0)).await.status, 201);
+    cluster
+}
+
+/// Starts a new node that cannot own its bucket, and waits until its log names the `cause`.
+async fn start_held(upstream: &Upstream, s3: &MockS3, cause: &str) -> Cluster {
+    let mut cluster = prepare(policy(&["a"], &admin("ops", "operator")), upstream, &s3.url());
+    cluster.environment = CREDENTIALS.to_vec();
+    cluster.start(0, &[]);
+    cluster.logged(0, cause).await;
+    cluster.logged(0, "policy loaded").await;
+    assert_eq!(Order::new("held").post(cluster.gateway(0)).await.status, 503);
     cluster
 }
 
@@ -187,9 +198,9 @@ fn store_that_ignores_conditions_is_refused() {
     run(async {
         let (upstream, s3) = (Upstream::start().await, MockS3::start().await);
         s3.bucket().ignores_conditions = true;
-        let cluster = start(&upstream, 1, Some(&s3)).await;
+        let cluster = start(&upstream, 1, None).await;
         fail(&cluster, &format!("backup {}", s3.url()), &["If-None-Match", "gs://"]).await;
-        fails_with(&cluster, "ignores conditional writes").await;
+        start_held(&upstream, &s3, "ignores conditional writes").await;
         assert_eq!(s3.bucket().counts.commits, 0);
     });
 }
@@ -237,13 +248,13 @@ fn only_a_strict_check_needs_permission_to_write() {
 }
 
 #[test]
-fn cluster_serves_before_its_bucket_is_created() {
+fn new_cluster_waits_until_its_bucket_is_created() {
     run(async {
-        let s3 = MockS3::start().await;
+        let (upstream, s3) = (Upstream::start().await, MockS3::start().await);
         s3.bucket().is_missing = true;
-        let cluster = start(&Upstream::start().await, 1, Some(&s3)).await;
-        fails_with(&cluster, "NoSuchBucket").await;
+        let cluster = start_held(&upstream, &s3, "NoSuchBucket").await;
         s3.bucket().is_missing = false;
+        assert_eq!(Order::new("k").deliver(cluster.gateway(0)).await.status, 201);
         backed_up(&cluster).await;
     });
 }
