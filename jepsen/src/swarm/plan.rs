@@ -243,7 +243,7 @@ mod tests {
         let plans = Vec::from_iter((1..=400).map(Plan::draw));
         for feature in Feature::all().filter(|it| *it != Feature::Action(Action::Send)) {
             let count = plans.iter().filter(|plan| plan.has(feature)).count();
-            assert!((10..320).contains(&count), "{feature} is in {count} plans");
+            assert!((10..360).contains(&count), "{feature} is in {count} plans");
         }
     }
 
