@@ -138,6 +138,8 @@ def check_docker_run():
     host = lab.Host("single")
     options = host.shell('docker() { echo "$@"; }\n' + block)
     variables = [*re.findall(r"--env (\S+)", options), *Path("oncegate.env").read_text().split()]
+    # The lab's stand-in for the volume is a tmpfs.
+    variables.append("ONCEGATE_EPHEMERAL=true")
     host.shell(re.search(r"install -d .*", CONTAINERFILE)[0])
 
     curl = "curl -fsS --retry 60 --retry-delay 1 --retry-all-errors"
