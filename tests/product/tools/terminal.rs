@@ -164,7 +164,7 @@ fn removing_the_last_admin_warns_a_script() {
             (format!("check with.toml {api}"), false),
             (format!("check without.toml {api}"), true),
             (format!("apply without.toml {api}"), true),
-            ("apply with.toml --config 1.toml".to_owned(), false),
+            ("apply with.toml --config 1.toml --revive-credentials".to_owned(), false),
         ] {
             let printed = cluster.cli(&format!("policy {command} --json")).await.unwrap();
             assert_eq!(printed.contains("last-admin"), warns, "{command}: {printed}");
