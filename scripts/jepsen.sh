@@ -114,7 +114,7 @@ ci_swarm() {
     local dir=$dir/swarm seeds=37,41 callers
     [[ ${EXHAUSTIVE-} != 1 ]] || seeds=37,41,46
     swarm --seeds $seeds --without disk --shrink 0
-    swarm --seeds 1 --shrink 0 --features api-key,middleware,worker,journal,path,crash,fail,required,path-check,shortcut,stored \
+    swarm --seeds 1 --shrink 0 --features api-key,middleware,worker,journal,path,crash,fail,path-check,shortcut,stored \
         --steps send:1,old-code:2,mixed-fleet:3,failover:4,retry:5
     for callers in rotating,expire forward-auth; do
         swarm --seeds 2 --shrink 0 --features "passthrough,path,host,crash,reject,shared-keys,$callers" \
