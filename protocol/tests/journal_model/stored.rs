@@ -282,7 +282,8 @@ impl World {
     /// With `is_complete` as `None`, the gateway dies before the response.
     fn send(&mut self, run: &Run, id: usize, is_complete: Option<bool>) -> Option<()> {
         let Attempt::Granted { grant, finished, .. } = self.attempts[id] else { return None };
-        let (name, has_journal) = (name(0), self.has_journal(run));
+        let name = name(0);
+        let has_journal = self.has_journal(run);
         let is_behind = finished > self.is_journaled.into() && run.has(Rule::SameJournal);
         if !(is_behind || (self.is_journaled && has_journal)) {
             self.effects += 1;
@@ -344,7 +345,7 @@ impl World {
             Event::Resume => (self.is_decided, self.is_told_no) = (false, false),
             Event::TimePasses => self.wait(RESUME_FOR),
             Event::RemoveSetting => self.park(Obstacle::SettingRemoved)?,
-            // Nothing protects an attempt that is under way when the declaration becomes false.
+            // Nothing protects an attempt that is running when the declaration becomes false.
             Event::Suspend => self.attempts.iter().all(|it| *it == Attempt::Ended).then_some(())?,
             Event::OtherDatabase => {
                 (is_quiet && self.generation()?.journal.as_ref()?.steps.finished() == 1)

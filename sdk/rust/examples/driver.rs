@@ -121,7 +121,8 @@ fn failure(error: &Error, command: &Value) -> Value {
 /// Boxed, because the work can call it again.
 fn run(command: Value) -> BoxFuture<'static, Result<Value, Error>> {
     Box::pin(async move {
-        let (client, operation) = (client_for(&command), command["operation"].as_str().unwrap());
+        let client = client_for(&command);
+        let operation = command["operation"].as_str().unwrap();
         let (key, payload) = (key_text(&command["key"]), &command["payload"]);
         if command["detailed"] == true {
             client.execute(operation, key, payload, work).await.map(detailed)

@@ -115,7 +115,8 @@ fn request_is_paused_only_right_after_a_crash_and_while_it_can_be_resumed() {
 fn only_the_scheduled_attempt_after_the_named_grant_is_postponed() {
     let retry_at = Some(NOW.plus(MINUTE));
     let postpone = |fence| Command::Postpone { name: name(), fence, obstacle: None, retry_at };
-    let (idle, nothing) = (resuming(OVER, unpinned()), Decision::keep(Outcome::Nothing));
+    let idle = resuming(OVER, unpinned());
+    let nothing = Decision::keep(Outcome::Nothing);
     assert_eq!(decided(&idle, &postpone(FENCE)), nothing);
     let idle = scheduled(idle);
     assert_eq!(stored(&idle, &postpone(FENCE)).stored.unwrap().retry_at, retry_at);

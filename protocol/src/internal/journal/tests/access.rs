@@ -135,7 +135,8 @@ fn unmarked_rejection_keeps_a_pin_that_names_a_database_unless_it_is_revived() {
 
 #[test]
 fn journal_awaits_a_retry_for_its_retention_and_a_day_at_most() {
-    let (journal, day) = (Journal { awaits_retry: true, ..unpinned() }, Millis::from_secs(86_400));
+    let journal = Journal { awaits_retry: true, ..unpinned() };
+    let day = Millis::from_secs(86_400);
     assert_eq!(journal.kept_until(Retention::For(MINUTE)), Some(SINCE.plus(MINUTE)));
     assert_eq!(journal.kept_until(Retention::For(day.times(2))), Some(SINCE.plus(day)));
     assert_eq!(journal.kept_until(Retention::Forever), Some(SINCE.plus(day)));

@@ -50,7 +50,8 @@ fn client_is_told_at_once_that_its_request_waits_for_an_operator() {
 #[test]
 fn stop_is_blamed_on_the_attempt_only_after_a_miss_under_an_unstopped_grant() {
     assert_eq!(answers_after(always(), Progress::Failed, false), []);
-    let (last, miss) = (stopped(always(), Stop::Unjournaled), Miss::UnmarkedError(500));
+    let last = stopped(always(), Stop::Unjournaled);
+    let miss = Miss::UnmarkedError(500);
     assert_eq!(answers_after(last, Progress::Missed(miss), false), [AMBIGUOUS]);
 }
 
