@@ -31,7 +31,7 @@ pub(crate) use self::parsed_body::{ParsedBody, ParsedJson};
 pub(crate) use self::recipient::{REPLAYED, Recipient};
 pub(crate) use self::server_action::{is_server_action, submitted_values};
 use crate::net::rpc::{RpcProtocol, protobuf};
-use crate::net::{form, raw_json};
+use crate::net::{form, raw_json, surrogates};
 
 /// The protocol of an operation, which its `profile` selects.
 ///
@@ -111,7 +111,7 @@ impl Protocol {
 
     /// All the JSON of a request, which may be a batch, if it is valid.
     pub(crate) fn document<'a>(self, request: &FieldSource<'a>) -> Option<&'a RawValue> {
-        raw_json::parse_for_fields(match self {
+        raw_json::parse(match self {
             Self::Graphql => graphql::operations(request.content_type, request.body)?,
             Self::Http | Self::JsonRpc | Self::ServerAction => request.body,
         })
@@ -172,6 +172,21 @@ impl Protocol {
             Self::ServerAction => return server_action::normalized(request),
         };
         Some(Normalized { target: None, body })
+    }
+
+    /// The body with the unpaired surrogates of its JSON [named](surrogates::named), if it has any.
+    pub(crate) fn with_named_surrogates(self, request: &FieldSource<'_>) -> Option<Vec<u8>> {
+        let body = request.body;
+        // Most bodies need not be split into their parts.
+        memchr::memmem::find(body, br"\u")?;
+        let text = match self {
+            Self::Http | Self::JsonRpc => body,
+            Self::Graphql => graphql::operations(request.content_type, body)?,
+            Self::ServerAction => server_action::arguments(request).unwrap_or(body),
+        };
+        let named = surrogates::named(text)?;
+        let start = text.as_ptr().addr() - body.as_ptr().addr();
+        Some([&body[..start], &named[..], &body[start + text.len()..]].concat())
     }
 
     /// What the meaning of a response depends on in `request`.

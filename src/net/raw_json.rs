@@ -7,18 +7,18 @@ use crate::net::{json, surrogates};
 
 /// Parses a document. Returns `None` if it is invalid or has duplicate members.
 pub(crate) fn parse(body: &[u8]) -> Option<&RawValue> {
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    JsonDocument::read(body)?;
-    serde_json::from_slice(body).ok()
-}
-
-/// Like [`parse`], but also accepts [unpaired surrogates](surrogates). Not for fingerprints.
-pub(crate) fn parse_for_fields(body: &[u8]) -> Option<&RawValue> {
-    parse(body).or_else(|| {
+    parse_strictly(body).or_else(|| {
         let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         surrogates::repaired(body, &[])?;
         serde_json::from_slice(body).ok()
     })
+}
+
+/// Like [`parse`], but also refuses [unpaired surrogates](surrogates), as fingerprints do.
+pub(crate) fn parse_strictly(body: &[u8]) -> Option<&RawValue> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    JsonDocument::read(body)?;
+    serde_json::from_slice(body).ok()
 }
 
 /// The value at `pointer`.

@@ -49,8 +49,7 @@ pub(super) fn operation<'a>(
         Err(Problem::invalid(format!("the field \"{pointer}\" is {place}; nothing was executed")))
     };
     reject(&|it| is_in_parameter(request, it), "in a URL-encoded parameter; send it as JSON")?;
-    let Some(document) =
-        operations(request.content_type, request.body).and_then(raw_json::parse_for_fields)
+    let Some(document) = operations(request.content_type, request.body).and_then(raw_json::parse)
     else {
         let place = "not in a valid JSON body or a single \"operations\" part";
         return reject(&|it| mentions(request.body, it), place).map(|()| request.body);
@@ -70,7 +69,7 @@ pub(super) fn operation<'a>(
 
 /// The text of the request's operation, if it has exactly one.
 pub(super) fn single_operation<'a>(request: &FieldSource<'a>) -> Option<&'a [u8]> {
-    let document = raw_json::parse_for_fields(operations(request.content_type, request.body)?)?;
+    let document = raw_json::parse(operations(request.content_type, request.body)?)?;
     Some(only_operation(document)?.get().as_bytes())
 }
 
@@ -88,7 +87,7 @@ pub(super) fn root_fields(request: &FieldSource<'_>) -> RootFields {
     const OTHER_DOCUMENTS: [&str; 4] = ["documentId", "doc_id", "id", "queryId"];
     let query = request.target.split_once('?').map_or("", |(_, query)| query);
     let text = || {
-        let document = raw_json::parse_for_fields(operations(request.content_type, request.body)?)?;
+        let document = raw_json::parse(operations(request.content_type, request.body)?)?;
         let operation = only_operation(document)?;
         // Servers differ in which document they execute if the request names two.
         let is_ambiguous = json::members(operation).any(|it| OTHER_DOCUMENTS.contains(&&*it.0))

@@ -16,7 +16,7 @@ pub(super) const FINGERPRINT_VERSION: u8 = 0x82;
 
 /// Returns `None` if `body` is not JSON-RPC.
 pub(super) fn message(body: &[u8]) -> Option<Message> {
-    Message::of(raw_json::parse_for_fields(body)?)
+    Message::of(raw_json::parse(body)?)
 }
 
 /// The event that is stored of a [stream of progress](super::RequestShape::has_progress).
@@ -26,7 +26,7 @@ pub(crate) fn result_event(stream: &[u8]) -> Option<Vec<u8>> {
 
 /// A call without what differs between its attempts, or `None` if `body` is not a call.
 pub(super) fn normalized(body: &[u8], rules: &Rules) -> Option<Vec<u8>> {
-    let document = raw_json::parse(body)?;
+    let document = raw_json::parse_strictly(body)?;
     let mut removed = match Message::of(document)?.call()?.kind {
         // The last round of a call has the user's input, and a retry begins without it.
         CallKind::Tool => vec![("inputResponses", None), ("requestState", None)],

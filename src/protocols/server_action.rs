@@ -37,12 +37,14 @@ pub(crate) fn is_server_action(headers: &HeaderMap) -> bool {
 pub(crate) fn submitted_values<'a>(request: &FieldSource<'a>, name: &str) -> Vec<&'a [u8]> {
     let named =
         |prefix| parts_named(request.content_type?, request.body, &format!("{prefix}{name}"));
-    prefixes(request, raw_json::parse_for_fields)
-        .into_iter()
-        .flatten()
-        .filter_map(named)
-        .flatten()
-        .collect()
+    prefixes(request, raw_json::parse).into_iter().flatten().filter_map(named).flatten().collect()
+}
+
+/// The JSON array of arguments, if the call has a form among them.
+pub(super) fn arguments<'a>(request: &FieldSource<'a>) -> Option<&'a [u8]> {
+    let content_type = request.content_type.filter(|it| is_multipart_form(it))?;
+    let [arguments] = parts_named(content_type, request.body, "0")?[..] else { return None };
+    Some(arguments)
 }
 
 /// What precedes the name of each field of the submitted form.
@@ -50,9 +52,7 @@ fn prefixes(
     request: &FieldSource<'_>,
     parse: fn(&[u8]) -> Option<&RawValue>,
 ) -> Option<[String; 2]> {
-    let content_type = request.content_type.filter(|it| is_multipart_form(it))?;
-    let [arguments] = parts_named(content_type, request.body, "0")?[..] else { return None };
-    let references = json::elements(parse(arguments)?).filter_map(json::string);
+    let references = json::elements(parse(arguments(request)?)?).filter_map(json::string);
     let forms = references.filter_map(|it| u32::from_str_radix(it.strip_prefix("$K")?, 16).ok());
     forms.last().map(|form| [format!("_{form}_"), format!("{form}_")])
 }
@@ -62,7 +62,7 @@ fn prefixes(
 pub(super) fn normalized(request: &FieldSource<'_>) -> Option<Normalized> {
     const NAME: &[u8] = b"\r\nContent-Disposition: form-data; name=\"";
     let action = request.headers.get(ACTION)?.to_str().ok()?;
-    let prefixes = prefixes(request, raw_json::parse)?;
+    let prefixes = prefixes(request, raw_json::parse_strictly)?;
     let (first_line, mut rest) = request.body.split_at(memmem::find(request.body, b"\r\n")?);
     let (delimiter, mut body) = ([b"\r\n", first_line].concat(), first_line.to_vec());
     while let Some(end) = memmem::find(rest, &delimiter) {

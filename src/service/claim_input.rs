@@ -7,6 +7,7 @@ mod binding;
 mod escapes;
 mod parts;
 mod redigest;
+mod surrogates;
 
 use std::sync::Arc;
 
@@ -215,6 +216,9 @@ impl ClaimInput {
                           spelling of its path; if this is a retry, spell the path as before";
             return Problem::new(Code::KeyReused, detail).may_have_executed();
         }
+        if let Some(problem) = self.unproven_by_bytes(stored) {
+            return problem;
+        }
         let is_same_caller = self.caller.is_some() || !self.may_meet_bound;
         let parts = self.differing_parts(stored, !differences.is_empty(), is_same_caller);
         let problem = parts::reused(differences, parts);
@@ -282,7 +286,11 @@ impl ClaimInput {
     }
 
     fn unbound_digest(&self, rules: &Rules, protocol: Protocol, escapes: Escapes) -> RequestDigest {
-        match &self.content {
+        let named = match escapes {
+            Escapes::AsSent => None,
+            Escapes::Normalized => self.content.with_named_surrogates(protocol),
+        };
+        match named.as_ref().unwrap_or(&self.content) {
             ClaimContent::Opaque(fingerprint) => (*fingerprint).into(),
             ClaimContent::Payload(json) => {
                 RequestDigest::of(&fingerprint::FingerprintInput::Payload(json), rules, self.key())

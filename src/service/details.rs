@@ -182,7 +182,7 @@ impl NewDetails<'_> {
             body,
         });
         let text = source.map_or(body, |it| self.protocol.json_text(&it));
-        let document = raw_json::parse_for_fields(text);
+        let document = raw_json::parse(text);
         let value = |field: &Source| match field {
             Source::Field(Field::Json(pointer)) => {
                 raw_json::scalar(raw_json::select(document?, pointer)?)

@@ -12,6 +12,7 @@ use serde::Deserialize;
 use super::frames::{COMPRESSED, FINAL_BYTES_MAX, Splitter};
 use super::{ENCODINGS, MESSAGE, RpcCode, RpcProtocol, STATUS};
 use crate::net::body::decompress::decode;
+use crate::net::surrogates;
 
 /// Maximum size of a body after its `Content-Encoding` is removed: the largest `max_snapshot`.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -48,7 +49,7 @@ impl RpcStatus {
     pub(crate) fn read(protocol: RpcProtocol, headers: &HeaderMap, body: &[u8]) -> Option<Self> {
         let body = decode(headers.get(CONTENT_ENCODING), body, BODY_BYTES_MAX)?;
         if protocol == RpcProtocol::ConnectUnary {
-            let error = serde_json::from_slice(&body).ok()?;
+            let error = serde_json::from_slice(&surrogates::lossy(&body)).ok()?;
             let lines = headers.iter().map(|(name, value)| {
                 (name.as_str().trim_start_matches("trailer-").as_bytes(), value.as_bytes())
             });
@@ -68,7 +69,8 @@ impl RpcStatus {
         if protocol != RpcProtocol::ConnectStream {
             return Self::of_grpc(joined(headers, &parse_trailers(&payload)), follows_message);
         }
-        let EndOfStream { error, metadata } = serde_json::from_slice(&payload).ok()?;
+        let EndOfStream { error, metadata } =
+            serde_json::from_slice(&surrogates::lossy(&payload)).ok()?;
         let lines = metadata.iter().flatten().flat_map(|(name, values)| {
             values.iter().map(|value| (name.as_bytes(), value.as_bytes()))
         });
@@ -108,4 +110,17 @@ fn header_map<'a>(lines: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> HeaderMa
 
 fn joined(headers: &HeaderMap, trailers: &HeaderMap) -> HeaderMap {
     headers.iter().chain(trailers).map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connect_error_with_half_an_emoji_keeps_its_code() {
+        let body = br#"{"code":"not_found","message":"cut \ud83d"}"#;
+        let status = RpcStatus::read(RpcProtocol::ConnectUnary, &HeaderMap::new(), body).unwrap();
+        assert!(status.code == RpcCode::from_name("not_found"));
+        assert_eq!(status.message, "cut \u{fffd}");
+    }
 }

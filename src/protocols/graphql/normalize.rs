@@ -26,7 +26,7 @@ type Members<'a> = BTreeMap<Cow<'a, str>, Cow<'a, RawValue>>;
 /// The body with each operation normalized, or `None` if it has to be compared as it is.
 pub(crate) fn normalized(content_type: Option<&[u8]>, body: &[u8]) -> Option<Vec<u8>> {
     let text = operations(content_type, body).filter(|text| !text.is_empty())?;
-    let document = raw_json::parse(text)?;
+    let document = raw_json::parse_strictly(text)?;
     let start = text.as_ptr().addr() - body.as_ptr().addr();
     let mut rewritten = Vec::with_capacity(body.len() + body.len().min(GROWTH_BYTES_MAX));
     rewritten.extend_from_slice(&body[..start]);

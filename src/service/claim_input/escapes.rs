@@ -13,7 +13,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 /// Some servers also split a query at semicolons.
 const SEPARATORS: [char; 2] = ['&', ';'];
 
-/// How a digest treats the escapes of a query.
+/// How a digest treats the escapes of a query, and those of [surrogates](super::surrogates).
 #[derive(Clone, Copy)]
 pub(super) enum Escapes {
     AsSent,

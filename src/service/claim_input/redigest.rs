@@ -11,10 +11,13 @@ use crate::service::details::Details;
 impl ClaimInput {
     /// Adds the normalized digest to this request's `digest`. That needs feature version 16.
     pub(crate) fn note_escapes(&self, digest: &mut RequestDigest) {
-        let Some(target) = self.target_with_query() else { return };
-        let normalized = match escapes::normalized(target) {
-            Some(_) => self.digest_like(digest, Escapes::Normalized).fingerprint.digest,
-            None => digest.fingerprint.digest,
+        let target = self.target_with_query();
+        let is_respelled =
+            target.and_then(escapes::normalized).is_some() || self.has_unpaired_surrogate();
+        let normalized = match target {
+            _ if is_respelled => self.digest_like(digest, Escapes::Normalized).fingerprint.digest,
+            Some(_) => digest.fingerprint.digest,
+            None => return,
         };
         digest.set_normalized(normalized);
     }
@@ -68,11 +71,9 @@ impl ClaimInput {
         })
     }
 
-    /// This request's digest with the fingerprint of `stored`, if the two requests differ only in
-    /// the escapes of their queries.
+    /// This request's digest with the fingerprint of `stored`, if the two requests have the same
+    /// second digest.
     fn with_stored_escapes(&self, stored: &RequestDigest) -> Option<RequestDigest> {
-        self.target_with_query()?;
-
         let mut digest = self.digest_like(stored, Escapes::Normalized);
         if digest.fingerprint != normalized_fingerprint(stored) {
             return None;

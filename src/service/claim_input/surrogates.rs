@@ -1,0 +1,44 @@
+//! Compares bodies whose JSON has half of a surrogate pair.
+//!
+//! Their fingerprint covers their bytes, including those that change with each attempt, such as the
+//! ID of a JSON-RPC call. Fingerprints are stored and cannot change, so the second digest that a
+//! record keeps for [escapes](super::escapes) also covers the body with its surrogates named.
+
+use protocol::internal::RequestDigest;
+
+use super::{ClaimContent, ClaimInput, HttpRequest, normalized_fingerprint};
+use crate::net::body::decompress::Content;
+use crate::net::surrogates;
+use crate::problem::{Code, Problem};
+use crate::protocols::Protocol;
+
+impl ClaimContent {
+    /// Returns `None` unless the content has an unpaired surrogate.
+    pub(super) fn with_named_surrogates(&self, protocol: Protocol) -> Option<Self> {
+        match self {
+            Self::Request(request) => {
+                let body = protocol.with_named_surrogates(&request.fields())?.into();
+                let content = Content { body, encoding: request.content.encoding.clone() };
+                Some(Self::Request(HttpRequest { content, parsed: None, ..request.clone() }))
+            }
+            Self::Payload(json) => Some(Self::Payload(surrogates::named(json)?.into())),
+            Self::Opaque(_) => None,
+        }
+    }
+}
+
+impl ClaimInput {
+    pub(super) fn has_unpaired_surrogate(&self) -> bool {
+        self.content.with_named_surrogates(self.protocol).is_some()
+    }
+
+    /// The `key-reused` error, if `stored` has no second digest and so may be this very request.
+    pub(super) fn unproven_by_bytes(&self, stored: &RequestDigest) -> Option<Problem> {
+        if normalized_fingerprint(stored) != stored.fingerprint || !self.has_unpaired_surrogate() {
+            return None;
+        }
+        let detail = "this key was already used, and the unpaired surrogate in this request \
+                      prevents a comparison; if this is a retry, it may have been executed";
+        Some(Problem::new(Code::KeyReused, detail).may_have_executed())
+    }
+}
