@@ -13,13 +13,15 @@ use crate::config::CredentialSource;
 /// A cookie's name, and its whole `name=value` pair.
 type Cookie<'a> = (&'a [u8], &'a [u8]);
 
+const OWIN_MARKER: &str = "chunks:";
+
 /// Forms in which the cookie holds a marker and the number of its pieces, which count from 1.
 /// Each is the marker, and what stands between the cookie's name and a piece's number.
 const COUNTED: [(&str, &str); 3] = [
     // ASP.NET Core.
     ("chunks-", "C"),
     // OWIN.
-    ("chunks:", "C"),
+    (OWIN_MARKER, "C"),
     // h3.
     ("__chunked__", "."),
 ];
@@ -93,10 +95,22 @@ fn pieces_of<'a>(name: &[u8], headers: &'a HeaderMap) -> Option<Vec<Cookie<'a>>>
 
 /// The number of pieces and their separator, if this cookie has only a marker.
 pub(super) fn marker(pair: &[u8]) -> Option<(usize, &'static str)> {
-    let value = pair.splitn(2, |byte| *byte == b'=').nth(1)?.trim_ascii();
+    let value = value_of(pair)?;
     COUNTED
         .into_iter()
         .find_map(|(marker, separator)| Some((number(value, b"", marker)?, separator)))
+}
+
+/// Whether this cookie must not be sent without its pieces. Older versions of OWIN then throw, and
+/// newer ones act as if it were absent.
+///
+/// Any other marker is sent, because its mere presence may decide whom an endpoint names.
+pub(super) fn needs_pieces(pair: &[u8]) -> bool {
+    value_of(pair).is_some_and(|value| number(value, b"", OWIN_MARKER).is_some())
+}
+
+fn value_of(pair: &[u8]) -> Option<&[u8]> {
+    Some(pair.splitn(2, |byte| *byte == b'=').nth(1)?.trim_ascii())
 }
 
 fn numbered_pieces<'a>(name: &[u8], headers: &'a HeaderMap) -> Option<Vec<Cookie<'a>>> {

@@ -54,8 +54,14 @@ impl<'a> Credentials<'a> {
             *name == COOKIE.as_str() && cookie_pieces::marker(value).is_some()
         };
         let has_pieces = self.pieces.as_ref().is_some_and(|pieces| !pieces.is_empty());
-        (has_pieces && !self.listed.iter().all(is_marker))
-            .then(|| Self { listed: self.listed.clone(), pieces: None })
+        if !has_pieces || self.listed.iter().all(is_marker) {
+            return None;
+        }
+
+        let mut listed = self.listed.clone();
+        listed
+            .retain(|(name, pair)| *name != COOKIE.as_str() || !cookie_pieces::needs_pieces(pair));
+        Some(Self { listed, pieces: None })
     }
 
     pub(super) fn pieces_digest(&self) -> Option<[u8; 32]> {

@@ -8,6 +8,7 @@ use super::{Credentials, Identity, Tenants};
 use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{Callers, CredentialSource};
 use crate::net::listener::Client;
+use crate::problem::Problem;
 
 /// The longest token that releases up to 0.12.0 verify beside passthrough or forward auth.
 const SHORT_TOKEN_BYTES_MAX: usize = 8 * 1024;
@@ -53,11 +54,11 @@ impl Tenants {
         &self,
         head: &Parts,
         caller: &Identity,
-    ) -> Option<[u8; 32]> {
-        let forwarder = self.shared.forwarder.as_ref()?;
+    ) -> Result<Option<[u8; 32]>, Problem> {
+        let Some(forwarder) = &self.shared.forwarder else { return Ok(None) };
         let by_proxy = || self.trusted(&head.headers, Client::names_in(&head.extensions));
         if !caller.credential.starts_with(CALLER_PREFIX) || !matches!(by_proxy(), Ok(None)) {
-            return None;
+            return Ok(None);
         }
         forwarder.unnamed_pieces(head, caller).await
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, ACCEPT_ENCODING, COOKIE, HOST, SET_COOKIE, USER_AGENT};
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Response, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Uri};
 use quick_cache::sync::Cache;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
@@ -21,7 +21,7 @@ use self::verdict::Verdict;
 use super::credentials::Credentials;
 use super::{Identity, may_hold_credential, unauthenticated};
 use crate::auth::endpoint::EndpointClient;
-use crate::config::{ForwardAuth, ForwardTarget};
+use crate::config::{CredentialSource, ForwardAuth, ForwardTarget};
 use crate::net::header_case::HeaderCase;
 use crate::net::listener::Client;
 use crate::problem::Problem;
@@ -71,11 +71,31 @@ enum Transport {
     Upstream(Uri, OnceLock<Arc<dyn AuthUpstream>>),
 }
 
-/// Whether the client gets the endpoint's refusal, or the gateway has another call to make.
+/// Why the endpoint is called.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Refusal {
-    IsReported,
-    IsExpected,
+enum Purpose {
+    /// The client gets its refusal.
+    Decide,
+    /// After a refusal, the gateway has another call to make.
+    TryWithoutPieces,
+    /// The caller is known, and the pieces may or may not name the same one.
+    CheckPieces,
+}
+
+impl Purpose {
+    /// Whether a response is a lasting answer that names nobody, and so neither an error nor news.
+    fn expects(self, status: StatusCode, verdict: &Verdict) -> bool {
+        // A login page is how many endpoints refuse a caller.
+        let is_refusal = matches!(verdict, Verdict::Nobody(_)) || status.is_redirection();
+        // The pieces may exceed the server's limit for headers.
+        let is_unreadable = matches!(verdict, Verdict::Failed(_))
+            && (status.is_success() || matches!(status.as_u16(), 400 | 413 | 431));
+        match self {
+            Self::Decide => false,
+            Self::TryWithoutPieces => is_refusal,
+            Self::CheckPieces => is_refusal || is_unreadable,
+        }
+    }
 }
 
 impl Forwarder {
@@ -129,21 +149,31 @@ impl Forwarder {
         credentials: &Credentials<'_>,
     ) -> Result<Identity, Problem> {
         if let Some(without_pieces) = credentials.beside_pieces()
-            && let Some(identity) = self.caller_of(head, &without_pieces).await?
+            && let Some(identity) =
+                self.caller_of(head, &without_pieces, Purpose::TryWithoutPieces).await?
         {
             return Ok(identity);
         }
-        self.ask(head, credentials, Refusal::IsReported).await
+        self.ask(head, credentials, Purpose::Decide).await
     }
 
     /// The digest of the request's cookie pieces, unless the endpoint names `caller` with them too.
     /// Other users may otherwise have the same name.
-    pub(super) async fn unnamed_pieces(&self, head: &Parts, caller: &Identity) -> Option<[u8; 32]> {
-        let credentials = Credentials::find(&head.headers, &self.settings.from)?;
-        credentials.beside_pieces()?;
-        match Box::pin(self.caller_of(head, &credentials)).await {
-            Ok(Some(user)) if user == *caller => return None,
-            Ok(Some(_)) if !self.is_former && self.pieces_log.allows() => tracing::warn!(
+    ///
+    /// Fails unless the endpoint has given an answer. The result is part of the fingerprint, so a
+    /// guess would make the request differ from its retries.
+    pub(super) async fn unnamed_pieces(
+        &self,
+        head: &Parts,
+        caller: &Identity,
+    ) -> Result<Option<[u8; 32]>, Problem> {
+        let credentials = Credentials::find(&head.headers, &self.settings.from);
+        let Some(credentials) = credentials.filter(|it| it.beside_pieces().is_some()) else {
+            return Ok(None);
+        };
+        match Box::pin(self.caller_of(head, &credentials, Purpose::CheckPieces)).await? {
+            Some(user) if user == *caller => return Ok(None),
+            Some(_) if !self.is_former && self.pieces_log.allows() => tracing::warn!(
                 target: POLICY_ADVICE,
                 "the [auth.forward] endpoint names another caller with the pieces of a split \
                  cookie than without them, so a retry can run again; list each piece in \"from\" \
@@ -151,7 +181,7 @@ impl Forwarder {
             ),
             _ => {}
         }
-        credentials.pieces_digest()
+        Ok(credentials.pieces_digest())
     }
 
     /// The caller, if the endpoint names one. Fails unless the endpoint has given an answer.
@@ -159,8 +189,9 @@ impl Forwarder {
         &self,
         head: &Parts,
         credentials: &Credentials<'_>,
+        purpose: Purpose,
     ) -> Result<Option<Identity>, Problem> {
-        match self.ask(head, credentials, Refusal::IsExpected).await {
+        match self.ask(head, credentials, purpose).await {
             Err(problem) if problem.code().retryable() => Err(problem),
             answer => Ok(answer.ok()),
         }
@@ -170,7 +201,7 @@ impl Forwarder {
         &self,
         head: &Parts,
         credentials: &Credentials<'_>,
-        refusal: Refusal,
+        purpose: Purpose,
     ) -> Result<Identity, Problem> {
         let headers = subrequest(head, credentials)
             .map_err(|_| unauthenticated("the credential is not a valid header value"))?;
@@ -183,14 +214,7 @@ impl Forwarder {
             Ok(Ok(response)) => {
                 self.report_renewed_cookie(&response);
                 let verdict = Verdict::of(&response, &self.settings, self.is_former);
-                // A login page is how many endpoints refuse a caller.
-                let names_nobody =
-                    matches!(verdict, Verdict::Nobody(_)) || response.status().is_redirection();
-                if refusal == Refusal::IsExpected && names_nobody {
-                    Verdict::Denied
-                } else {
-                    verdict
-                }
+                if purpose.expects(response.status(), &verdict) { Verdict::Denied } else { verdict }
             }
             Ok(Err(error)) => Verdict::Failed(error),
             Err(_) => Verdict::Failed("the call timed out".to_owned()),
@@ -215,7 +239,7 @@ impl Forwarder {
         // Web application firewalls often reject requests without one.
         headers.entry(USER_AGENT).or_insert(HeaderValue::from_static("oncegate"));
 
-        let case = HeaderCase::of(head);
+        let case = self.spelling(head, &headers);
         let _permit = self.calls.acquire().await;
         match &self.transport {
             Transport::Direct(client) => client.get(headers, case, self.settings.timeout).await,
@@ -224,6 +248,19 @@ impl Forwarder {
                 upstream.get(path, headers, case, BODY_BYTES_MAX).await
             }
         }
+    }
+
+    /// The client's spelling of the names whose values are the client's. It could otherwise hide
+    /// one of the gateway's headers from an endpoint that compares names exactly.
+    fn spelling(&self, head: &Parts, headers: &HeaderMap) -> HeaderCase {
+        let listed = self.settings.from.iter().filter_map(|source| match source {
+            CredentialSource::Header(name) => Some(name.as_str()),
+            CredentialSource::Cookie(_) | CredentialSource::AllCookies => None,
+        });
+        let copied = Vec::from_iter(listed.chain(["cookie", "host"]));
+        let mut names = HeaderCase::of(head).names(headers);
+        names.retain(|name| copied.iter().any(|it| it.eq_ignore_ascii_case(name)));
+        HeaderCase::from_names(names)
     }
 
     /// An API may choose the account by `Host`. A URL with a host name keeps that name, because

@@ -51,7 +51,7 @@ impl Caller<'_> {
         &self,
         route: &RouteMatch<'_>,
     ) -> Result<Identified, Problem> {
-        Ok(self.with_forwarded_pieces(None, self.identify(route)?).await)
+        self.with_forwarded_pieces(None, self.identify(route)?).await
     }
 
     /// Adds the cookie pieces that only the auth endpoint of former policy `index`, or of the
@@ -60,12 +60,12 @@ impl Caller<'_> {
         &self,
         index: Option<usize>,
         mut caller: Identified,
-    ) -> Identified {
+    ) -> Result<Identified, Problem> {
         if let Self::Client { head, tenants, .. } = self {
-            let pieces = tenants.former(index).unforwarded_pieces(head, &caller.identity).await;
+            let pieces = tenants.former(index).unforwarded_pieces(head, &caller.identity).await?;
             caller.pieces = caller.pieces.or(pieces);
         }
-        caller
+        Ok(caller)
     }
 
     /// The caller, given the identity of the credential that it presented.
@@ -130,7 +130,7 @@ impl Caller<'_> {
                 (_, owner) => Vec::from_iter(owner.and_then(|it| self.through(&it, route).ok())),
             };
             for caller in callers {
-                let caller = self.with_forwarded_pieces(index, caller).await;
+                let caller = self.with_forwarded_pieces(index, caller).await?;
                 identities.push(FormerIdentity { caller, end, is_revoked });
             }
         }
