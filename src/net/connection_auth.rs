@@ -7,7 +7,8 @@
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 
-const SCHEMES: [&[u8]; 3] = [b"negotiate", b"ntlm", b"kerberos"];
+/// `nego` starts both `Negotiate` and Microsoft's `Nego2`.
+const SCHEMES: [&[u8]; 3] = [b"nego", b"ntlm", b"kerberos"];
 
 /// Whether a request with these headers may sign in its connection. A prefix is enough, because a
 /// wrong match only costs a connection.
