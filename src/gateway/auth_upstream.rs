@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use http::{HeaderMap, Request, Response, Uri};
 use http_body_util::{BodyExt, Limited};
 
-use super::upstream::{Reply, Upstream, Upstreams};
+use super::upstream::{Reply, SendError, Upstream, Upstreams};
 use crate::auth::tenant::AuthUpstream;
 use crate::config::Policy;
 use crate::net::header_case::HeaderCase;
@@ -38,7 +38,7 @@ impl AuthUpstream for ApiReplicas {
     }
 }
 
-/// A `GET` is safe to repeat, so a lost one gets a second chance on another replica.
+/// A `GET` is safe to repeat, so it gets a second chance: on another server only if it was unsent.
 async fn send(
     mut upstream: Upstream,
     target: &Uri,
@@ -55,10 +55,13 @@ async fn send(
 
     let connection = upstream.connection().await.map_err(|error| error.to_string())?;
     upstream.avoid(&connection);
-    if let Ok(response) = connection.send(&upstream, request(), None).await {
-        return Ok(response);
-    }
+    let server = connection.server(&upstream);
+    let connection = match connection.send(&upstream, request(), None).await {
+        Ok(response) => return Ok(response),
+        Err(SendError::Unsent { .. }) => upstream.fresh_connection().await,
+        Err(SendError::Lost(_) | SendError::LostOnReuse(..)) => server.reconnect().await,
+    };
 
-    let connection = upstream.fresh_connection().await.map_err(|error| error.to_string())?;
+    let connection = connection.map_err(|error| error.to_string())?;
     connection.send(&upstream, request(), None).await.map_err(|error| error.to_string())
 }

@@ -1,6 +1,6 @@
 //! Proxies unprotected requests, which are streamed in both directions.
 //!
-//! Only a read that was lost on a reused connection is ever sent twice.
+//! Only a read that was lost on a reused connection is ever sent twice, and only to one server.
 
 use std::convert::Infallible;
 
@@ -19,7 +19,7 @@ use protocol::policy::Effect;
 use super::headers::{self, Caller, STATUS, response_headers};
 use super::shadow::OutcomeReporter;
 use super::upstream::{
-    ConnectError, Protection, Reply, SendError, Source, Upstream, is_repeatable,
+    ClosingServer, ConnectError, Protection, Reply, SendError, Source, Upstream, is_repeatable,
 };
 use super::websocket::Handshake;
 use super::{loops, metrics, request};
@@ -147,9 +147,13 @@ async fn respond(
     let mut fresh = false;
     // Once an attempt may have arrived, a later failure must not report that nothing ran.
     let mut lost = None;
+    let mut lost_by: Option<ClosingServer> = None;
     loop {
-        let connection =
-            if fresh { upstream.fresh_connection().await } else { upstream.connection().await };
+        let connection = match &lost_by {
+            Some(server) => Box::pin(server.reconnect()).await,
+            None if fresh => upstream.fresh_connection().await,
+            None => upstream.connection().await,
+        };
         let connection = match connection {
             Ok(connection) => connection,
             Err(error) => return Err(lost.unwrap_or(Failure::Unreachable(error))),
@@ -172,8 +176,9 @@ async fn respond(
                 *unsent
             }
             (Err(SendError::Unsent { .. }), Some(copy)) => copy,
-            (Err(SendError::LostOnReuse(error, _)), Some(copy)) => {
+            (Err(SendError::LostOnReuse(error, server)), Some(copy)) => {
                 lost = Some(Failure::Lost(error));
+                lost_by = Some(server);
                 copy
             }
             (Err(SendError::Unsent { source, .. }), None) => {

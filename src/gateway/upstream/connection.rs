@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use http::header::{CONNECTION, HOST, TE};
-use http::{HeaderValue, Request, Response, StatusCode, Version};
+use http::header::{CONNECTION, HOST, TE, USER_AGENT};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use thiserror::Error;
 use tokio::runtime;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -34,8 +34,10 @@ pub(crate) struct Connection {
     pub(super) watch: Arc<SendGuard>,
     /// The runtime that reads and writes its socket.
     pub(super) runtime: runtime::Id,
-    /// The server's address, unless a handshake has shown that the server serves the connection.
-    pub(super) unverified_peer: Option<SocketAddr>,
+    /// Which of the replica's addresses it leads to.
+    pub(super) address: SocketAddr,
+    /// Whether no handshake has shown that the server serves the connection.
+    pub(super) is_unverified: bool,
     /// The connection before this one in the accept queue, while the request must wait for it.
     pub(super) probe: Option<Box<Probe>>,
     /// Whether it has been idle, so that the server may have closed it.
@@ -148,7 +150,7 @@ impl Connection {
                 if !is_repeatable {
                     in_flight.failed(&source);
                 }
-                return Err(SendError::LostOnReuse(source, self.into_server(upstream)));
+                return Err(SendError::LostOnReuse(source, self.server(upstream)));
             }
             Fault::Closed | Fault::Reset | Fault::Refused => {
                 in_flight.failed(&source);
@@ -182,9 +184,24 @@ impl Connection {
         }
     }
 
-    fn into_server(self, upstream: &Upstream) -> ClosingServer {
-        let version = self.sender.version();
-        ClosingServer { replica: self.replica, pool: Arc::clone(&upstream.pool), version }
+    /// Whether the server responds to a second request, which is one that has no effect.
+    async fn answers_again(mut self: Box<Self>) -> bool {
+        let mut request = Request::new(Body::empty());
+        *request.method_mut() = Method::OPTIONS;
+        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static("oncegate-reuse-check"));
+        self.replica.rewrite.request(&mut request);
+        self.watch.arm(None);
+        self.sender.is_ready().await && self.sender.send(request).await.is_ok()
+    }
+
+    /// The server at its other end, to which a lost request may go again.
+    pub(crate) fn server(&self, upstream: &Upstream) -> ClosingServer {
+        ClosingServer {
+            replica: Arc::clone(&self.replica),
+            address: self.address,
+            pool: Arc::clone(&upstream.pool),
+            version: self.sender.version(),
+        }
     }
 
     /// Whether its replica has responded lately, and has not failed since.
@@ -193,7 +210,7 @@ impl Connection {
     }
 
     pub(super) fn peer_if(&self, server: Server) -> Option<SocketAddr> {
-        self.unverified_peer.filter(|_| self.replica.backlog.server() == server)
+        (self.is_unverified && self.replica.backlog.server() == server).then_some(self.address)
     }
 
     /// Checks whether an HTTP/2 server has answered HTTP/1.1, which it cannot have executed, and
@@ -217,12 +234,11 @@ impl Connection {
         if let Some(server_close) = self.server_close.take() {
             let closes = Arc::clone(&self.replica.early_closes);
             if !closes.allow_reuse() {
-                // It gets no further request, and only shows whether the server has changed.
                 self.checkout = None;
-                closes.watch(server_close, self.keep_alive, self);
+                closes.test(self.answers_again());
                 return;
             }
-            self.close_watch = Some(closes.watch(server_close, self.keep_alive, ()));
+            self.close_watch = Some(closes.watch(server_close, self.keep_alive));
         }
 
         let is_wanted = !upstream.can_fail_over() || self.replica.health.is_healthy();

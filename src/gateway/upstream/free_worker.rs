@@ -23,7 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlog::Server;
-use super::replica::Replica;
+use super::replica::{Connected, Replica};
 use super::source::Protection;
 use super::{ConnectError, Connection, Upstream};
 use crate::net::tls::Socket;
@@ -125,7 +125,8 @@ impl Upstream {
         }
 
         let started = Instant::now();
-        let (mut socket, permit) = replica.connect(&self.pool, Version::HTTP_11, deadline).await?;
+        let Connected { mut socket, permit, .. } =
+            replica.connect(&self.pool, Version::HTTP_11, deadline).await?;
         let round_trip = started.elapsed();
         socket.shutdown().await?;
         let mut probe = Probe { socket, _permit: permit };

@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlog::Server;
-use super::replica::Replica;
+use super::replica::{Connected, Replica};
 use super::send_guard::GuardedSocket;
 use super::sender::Sender;
 use super::version::RequestKind;
@@ -171,11 +171,18 @@ impl Pool {
         version: Version,
         deadline: Instant,
     ) -> Result<Box<Connection>, ConnectError> {
-        let (socket, permit) = replica.connect(self, version, deadline).await?;
-        let unverified_peer = match &socket {
-            Socket::Clear(stream) if version == Version::HTTP_11 => stream.peer_addr().ok(),
-            _ => None,
-        };
+        let connected = replica.connect(self, version, deadline).await?;
+        self.handshake(replica, version, connected).await
+    }
+
+    /// Starts HTTP on a new socket.
+    pub(super) async fn handshake(
+        &self,
+        replica: &Arc<Replica>,
+        version: Version,
+        Connected { socket, address, permit }: Connected,
+    ) -> Result<Box<Connection>, ConnectError> {
+        let is_unverified = matches!(socket, Socket::Clear(_)) && version == Version::HTTP_11;
         let (mut wire, watch) = GuardedSocket::new(socket, version, self.clock.clone());
         let server_close = Some(wire.server_close());
         let socket = Arc::new(permit);
@@ -192,7 +199,8 @@ impl Pool {
             replica: Arc::clone(replica),
             watch,
             runtime: Handle::current().id(),
-            unverified_peer,
+            address,
+            is_unverified,
             probe: None,
             pooled: false,
             server_close,

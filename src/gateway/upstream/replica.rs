@@ -1,6 +1,7 @@
 //! One URL of an upstream, and how to connect to it.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +48,13 @@ pub(super) struct Replica {
     pub(super) early_closes: Arc<EarlyCloses>,
 }
 
+/// An open socket to one of a replica's addresses.
+pub(super) struct Connected {
+    pub(super) socket: Socket<TcpStream>,
+    pub(super) address: SocketAddr,
+    pub(super) permit: OwnedSemaphorePermit,
+}
+
 impl Replica {
     pub(super) fn new(service: &str, index: usize, settings: &UpstreamSettings) -> Self {
         let url = settings.all_urls().nth(index).expect("the index is that of a URL");
@@ -81,8 +89,18 @@ impl Replica {
         pool: &Pool,
         version: Version,
         deadline: Instant,
-    ) -> Result<(Socket<TcpStream>, OwnedSemaphorePermit), ConnectError> {
-        let addresses = &self.host.addresses().await?;
+    ) -> Result<Connected, ConnectError> {
+        self.connect_to(&self.host.addresses().await?, pool, version, deadline).await
+    }
+
+    /// Connects to any of `addresses`.
+    pub(super) async fn connect_to(
+        &self,
+        addresses: &[SocketAddr],
+        pool: &Pool,
+        version: Version,
+        deadline: Instant,
+    ) -> Result<Connected, ConnectError> {
         let attempt = |index: usize| async move {
             let permit = pool.socket_permit(deadline).await?;
             let address = addresses[index];
@@ -92,7 +110,7 @@ impl Replica {
             socket.set_nodelay(true)?;
             enable_probes(&socket)?;
             let Some((connector, name)) = &self.tls else {
-                return Ok((Socket::Clear(socket), permit));
+                return Ok(Connected { socket: Socket::Clear(socket), address, permit });
             };
             let stream = match version {
                 Version::HTTP_2 => {
@@ -104,7 +122,7 @@ impl Replica {
             if version == Version::HTTP_2 && stream.get_ref().1.alpn_protocol().is_none() {
                 return Err(ConnectError::WrongVersion(version));
             }
-            Ok((Socket::Tls(Box::new(stream.into())), permit))
+            Ok(Connected { socket: Socket::Tls(Box::new(stream.into())), address, permit })
         };
         race(addresses.len(), ADDRESS_DELAY, deadline, attempt).await
     }

@@ -1,5 +1,6 @@
 //! What HTTP says about sending another request on a connection, and what a loss on one shows.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::backlog::Server;
 use super::pool::Pool;
-use super::replica::Replica;
+use super::replica::{Connected, Replica};
+use super::{ConnectError, Connection};
 use crate::gateway::headers::elements;
 
 static KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
@@ -19,9 +21,10 @@ static KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 /// How long a process that has closed its connections may take to close its listener too.
 const EXIT_TIME: Duration = Duration::from_millis(100);
 
-/// The server that has closed a reused connection instead of responding.
+/// The server that has closed a connection instead of responding.
 pub(crate) struct ClosingServer {
     pub(super) replica: Arc<Replica>,
+    pub(super) address: SocketAddr,
     pub(super) pool: Arc<Pool>,
     pub(super) version: Version,
 }
@@ -31,8 +34,29 @@ impl ClosingServer {
     pub(crate) async fn is_still_up(&self) -> bool {
         sleep(EXIT_TIME).await;
         let deadline = Instant::now() + self.pool.timeouts.connect;
-        let connecting = self.replica.connect(&self.pool, self.version, deadline);
-        matches!(timeout_at(deadline, connecting).await, Ok(Ok(_)))
+        matches!(timeout_at(deadline, self.connect(deadline)).await, Ok(Ok(_)))
+    }
+
+    /// A new connection for the request that it has lost. No other server may get that request,
+    /// because it may have crashed this one.
+    pub(crate) async fn reconnect(&self) -> Result<Box<Connection>, ConnectError> {
+        let deadline = Instant::now() + self.pool.timeouts.connect;
+        let checkout = self.pool.checkout_permit(deadline).await?;
+        let request = self.replica.health.begin();
+        let opening = async {
+            let connected = self.connect(deadline).await?;
+            self.pool.handshake(&self.replica, self.version, connected).await
+        };
+        let opened = timeout_at(deadline, opening).await;
+
+        let mut connection = opened.unwrap_or(Err(ConnectError::Timeout))?;
+        connection.checkout = Some(checkout);
+        connection.request = Some(request);
+        Ok(connection)
+    }
+
+    async fn connect(&self, deadline: Instant) -> Result<Connected, ConnectError> {
+        self.replica.connect_to(&[self.address], &self.pool, self.version, deadline).await
     }
 }
 

@@ -265,7 +265,7 @@ async fn traffic_follows_a_moved_name_and_outlasts_a_failed_lookup() {
 }
 
 #[tokio::test]
-async fn reuse_stops_after_several_early_closes_and_resumes_with_an_open_connection() {
+async fn reuse_stops_after_several_early_closes_and_resumes_with_a_second_response() {
     let close = Arc::new(tokio::sync::Notify::new());
     let closing = vec![Step::Write(OK.into()), Step::Wait(close.clone()), Step::Close];
     let scripts = vec![closing; 5].into_iter().chain([vec![Step::Write(OK.into())]]);
@@ -285,10 +285,11 @@ async fn reuse_stops_after_several_early_closes_and_resumes_with_an_open_connect
 
     exchange(&upstream).await.unwrap();
     stub.closed(6).await;
+    assert!(stub.seen()[6].head.starts_with("OPTIONS / "));
     for _ in 0..3 {
         exchange(&upstream).await.unwrap();
     }
-    assert_eq!((stub.connections(), stub.seen().len()), (7, 9));
+    assert_eq!((stub.connections(), stub.seen().len()), (7, 10));
 }
 
 #[tokio::test]
