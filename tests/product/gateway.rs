@@ -1,6 +1,7 @@
 //! Requests and responses on their way through the gateway.
 
 pub(crate) mod bodies;
+mod connections;
 mod escapes;
 pub(crate) mod expect;
 pub(crate) mod latency;
@@ -16,6 +17,7 @@ pub(crate) mod shadow;
 mod shares;
 pub(crate) mod stored_errors;
 pub(crate) mod streams;
+mod surrogates;
 pub(crate) mod transparency;
 pub(crate) mod upstream_cors;
 pub(crate) mod upstreams;

@@ -1,14 +1,19 @@
-//! Split session cookies together with encryption, restores, imports and policy changes.
+//! Split session cookies together with encryption, restores, imports, policy changes and forward
+//! auth.
 
 use std::fs;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use http::Method;
 use serde_json::json;
 
 use super::encryption::{ENCRYPTION, write_keys};
 use super::passthrough_auth::{operate, passthrough, post};
 use crate::configuration::namings::apply;
+use crate::gateway::real_servers::Server;
 use crate::support::cluster::{Cluster, Setup};
+use crate::support::http::send;
 use crate::support::run;
 use crate::support::upstream::Upstream;
 
@@ -86,5 +91,64 @@ fn guest_with_a_split_cookie_does_not_run_again_with_a_whole_one() {
         let retry = post(gateway, "/orders", &[("cookie", "sessionid=ann")]).await;
         assert_eq!((&*retry.code(), &retry.json()["executed"]), ("key-reused", &"unknown".into()));
         assert_eq!(upstream.executions("k"), 1);
+    });
+}
+
+/// The response of an auth endpoint.
+fn verdict(status: u16, user: &str) -> Vec<u8> {
+    format!("HTTP/1.1 {status} X\r\nx-user: {user}\r\nconnection: close\r\n\r\n").into()
+}
+
+async fn with_forward_auth(endpoint: fn(&str) -> Vec<u8>) -> (Cluster, Upstream) {
+    let upstream = Upstream::start().await;
+    let policy = format!(
+        "[auth.forward]\nurl = 'http://{}/me'\ntenant = 'app'\ncaller_header = 'X-User'\n\
+         from = ['header:Authorization', 'cookie:sessionid', 'cookie:basket']\n",
+        Server::start(endpoint).await.address
+    );
+    (Setup::single(policy, upstream.address).start().await, upstream)
+}
+
+#[test]
+fn failed_call_with_the_pieces_is_retryable_and_leaves_no_trace() {
+    static FAILS: AtomicBool = AtomicBool::new(false);
+    run(async {
+        let (cluster, upstream) = with_forward_auth(|head| {
+            let fails = head.contains("sessionidC1") && FAILS.swap(false, Ordering::Relaxed);
+            verdict(if fails { 503 } else { 200 }, "ann")
+        })
+        .await;
+        let headers = [("authorization", "Token ann"), ALICE[0]];
+        for is_replay in [false, true] {
+            FAILS.store(true, Ordering::Relaxed);
+            let keyed = [headers[0], headers[1], ("idempotency-key", "k")];
+            let failed = send(cluster.gateway(0), Method::POST, "/orders", &keyed, "").await;
+            let failed = failed.unwrap();
+            assert_eq!(failed.status, 503, "{failed:?}");
+            assert_eq!(failed.json()["retryable"], true);
+
+            let retry = post(cluster.gateway(0), "/orders", &headers).await;
+            assert_eq!((retry.status.as_u16(), retry.is_replay()), (201, is_replay));
+        }
+        assert_eq!(upstream.executions("k"), 1);
+    });
+}
+
+#[test]
+fn older_owin_never_gets_its_marker_without_the_pieces() {
+    run(async {
+        let (cluster, upstream) = with_forward_auth(|head| match head.split_once("sessionidC2=") {
+            Some((_, rest)) => verdict(200, &rest[..3]),
+            None if head.contains("chunks:2") => verdict(500, ""),
+            None => verdict(401, ""),
+        })
+        .await;
+        for (user, is_replay) in [("ann", false), ("bob", false), ("ann", true)] {
+            let cookies =
+                format!("basket=7; sessionid=chunks:2; sessionidC1=x; sessionidC2={user}");
+            let got = post(cluster.gateway(0), "/orders", &[("cookie", &cookies)]).await;
+            assert_eq!((got.status.as_u16(), got.is_replay()), (201, is_replay), "{got:?}");
+        }
+        assert_eq!(upstream.ledger().len(), 2);
     });
 }

@@ -14,17 +14,18 @@ use crate::support::http::{Order, parse, raw, send};
 use crate::support::policy::{api_key, policy};
 use crate::support::{run, until};
 
-const CREATED: &str = "HTTP/1.1 201 Created\r\nconnection: close\r\ncontent-length: 2\r\n\r\nok";
+pub(crate) const CREATED: &str =
+    "HTTP/1.1 201 Created\r\nconnection: close\r\ncontent-length: 2\r\n\r\nok";
 const INCOMPLETE: &str = "500 Failed\r\nidempotency-journal: incomplete; database=\"\"";
 
 /// Answers each request once it has read the head, and closes the connection.
-struct Server {
-    address: SocketAddr,
+pub(crate) struct Server {
+    pub(crate) address: SocketAddr,
     heads: Arc<Mutex<Vec<String>>>,
 }
 
 impl Server {
-    async fn start(respond: fn(&str) -> Vec<u8>) -> Self {
+    pub(crate) async fn start(respond: fn(&str) -> Vec<u8>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = Self { address: listener.local_addr().unwrap(), heads: Arc::default() };
         let heads = Arc::clone(&server.heads);
@@ -53,7 +54,7 @@ impl Server {
         drop(stream.write_all(&response).await);
     }
 
-    fn heads(&self) -> Vec<String> {
+    pub(crate) fn heads(&self) -> Vec<String> {
         self.heads.lock().unwrap().clone()
     }
 
@@ -206,7 +207,7 @@ fn api_gets_each_name_as_the_client_wrote_it_and_the_gateways_own_in_lower_case(
 }
 
 #[test]
-fn auth_endpoint_gets_the_credential_as_the_client_wrote_it() {
+fn auth_endpoint_gets_the_credential_as_the_client_wrote_it_and_our_headers_in_lower_case() {
     for is_path in [true, false] {
         run(async {
             let server = Server::start(|head| match head.contains("\r\nAuthorization: ") {
@@ -219,8 +220,12 @@ fn auth_endpoint_gets_the_credential_as_the_client_wrote_it() {
                 "[auth.forward]\nurl = '{origin}/me'\ntenant = 'app'\ncaller_header = 'X-User'\n"
             );
             let cluster = Setup::single(rules, server.address).start().await;
-            let response = raw(cluster.gateway(0), &post("Idempotency-Key: k\r\n")).await;
+            let forged = "X-FORWARDED-uri: /a\r\nX-Original-METHOD: GET\r\nUSER-agent: b\r\n";
+            let request = post(&format!("Idempotency-Key: k\r\n{forged}"));
+            let response = raw(cluster.gateway(0), &request).await;
             assert_eq!(response.status, 200, "{response:?}");
+            let ours = ["x-forwarded-uri: /orders", "x-original-method: POST", "user-agent: once"];
+            assert_has_lines(&server.heads()[0], &ours);
         });
     }
 }
@@ -271,8 +276,10 @@ fn event_with_half_an_emoji_in_another_member_runs_once() {
             assert!(deliver("a", r"cut \ud83d").await.is_replay(), "{path}");
             assert_eq!(deliver("b", r"\ude00").await.status, 201, "{path}");
 
-            // The record is that of the same ID in any other body, which is compared byte by byte.
-            assert_eq!(deliver("a", "whole").await.code(), "key-reused", "{path}");
+            // The record is that of the same ID in any other body. Only `only` ignores the text.
+            let other = deliver("a", "whole").await;
+            assert_eq!(other.is_replay(), path == "/natural", "{path}");
+            assert_eq!(other.code() == "key-reused", path != "/natural", "{path}");
             assert_eq!(deliver(r"\ud83d", "whole").await.status, 400, "{path}");
             assert_eq!(server.ledger().len() - before, 2, "{path}");
         }

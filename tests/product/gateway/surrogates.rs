@@ -1,0 +1,144 @@
+//! JSON with half an emoji, as `JSON.stringify` writes a shortened text.
+
+use http::{Method, Response};
+use serde_json::Value;
+
+use super::real_servers::Server;
+use crate::support::cluster::{Cluster, Setup};
+use crate::support::http::{HttpResponse, Order, send};
+use crate::support::policy::{admin, api_key, policy};
+use crate::support::upstream::{Upstream, whole};
+use crate::support::{run, until};
+
+/// Starts a node whose API answers `POST /orders` with `reply`.
+async fn start(settings: &str, reply: &'static str) -> (Cluster, Upstream) {
+    let api = Upstream::start().await;
+    api.on("/orders", move |_, _| {
+        let response = Response::builder().status(201).header("content-type", "application/json");
+        response.body(whole(reply)).unwrap()
+    });
+    let operation = format!("[[operation]]\nmatch = 'POST /orders'\n{settings}\n");
+    let rules = admin("ops", "operator") + &operation;
+    (Setup::single(policy(&["a"], &rules), api.address).start().await, api)
+}
+
+async fn post(cluster: &Cluster, key: &str, body: &str) -> HttpResponse {
+    Order::new(key).body(body).post(cluster.gateway(0)).await
+}
+
+#[test]
+fn mcp_call_is_replayed_under_a_new_id() {
+    run(async {
+        let reply = r#"{"jsonrpc":"2.0","id":1,"result":{"content":[]}}"#;
+        let (cluster, api) = start("profile = 'json-rpc'", reply).await;
+        for (key, path) in [("plain", "/orders"), ("query", "/orders?tools=a,b")] {
+            let call = async |id: u32, text: &str| -> Value {
+                let meta = format!(r#""_meta":{{"progressToken":{id}}}"#);
+                let params = format!(r#"{{"name":"pay","arguments":{{"note":"{text}"}},{meta}}}"#);
+                let body = format!(
+                    r#"{{"jsonrpc":"2.0","id":{id},"method":"tools/call","params":{params}}}"#
+                );
+                Order::new(key).path(path).body(&body).post(cluster.gateway(0)).await.json()
+            };
+            assert!(call(1, r"cut \ud83d").await["result"].is_object());
+            let retry = call(2, r"cut \uD83D").await;
+            assert!(retry["id"] == 2 && retry["result"].is_object(), "{retry}");
+
+            for other in [r"cut \ud83e", r"cut \ufffd", r"cut \\ud83d", r"cup \ud83d", "cut "] {
+                let refusal = &call(3, other).await["error"]["data"];
+                assert!(refusal["code"] == "key-reused" && refusal["executed"] == "no", "{other}");
+            }
+            assert_eq!(api.executions(key), 1);
+        }
+    });
+}
+
+#[test]
+fn released_mcp_call_keeps_its_derived_key_under_a_new_id() {
+    run(async {
+        let settings = "profile = 'json-rpc'\nforward.key = 'derived'\n\
+                        store.release = { '/result' = 'later' }";
+        let (cluster, api) = start(settings, r#"{"jsonrpc":"2.0","id":1,"result":"later"}"#).await;
+        for id in [1, 2] {
+            let call = format!(r#"{{"jsonrpc":"2.0","id":{id},"method":"a","params":["\ud83d"]}}"#);
+            assert_eq!(post(&cluster, "k", &call).await.json()["result"], "later");
+        }
+        let keys = Vec::from_iter(api.ledger().into_iter().map(|execution| execution.key));
+        assert_eq!(keys, [keys[0].as_str(); 2]);
+    });
+}
+
+#[test]
+fn retry_may_change_what_its_fingerprint_leaves_out() {
+    let query = r#""query":"mutation { a }","variables":{"note":"\ud83d"}"#;
+    for (settings, body) in [
+        ("fingerprint.ignore = ['/try']", r#"{"note":"\ud83d","try":#}"#.to_owned()),
+        ("profile = 'graphql'", format!(r#"{{{query},"extensions":{{"clientLibrary":#}}}}"#)),
+    ] {
+        run(async {
+            let (cluster, api) = start(settings, r#"{"data":{"a":1}}"#).await;
+            assert_eq!(post(&cluster, "k", &body.replace('#', "1")).await.status, 201);
+            assert!(post(&cluster, "k", &body.replace('#', "2")).await.is_replay(), "{settings}");
+            assert_eq!(api.executions("k"), 1);
+        });
+    }
+}
+
+#[test]
+fn second_click_on_a_server_action_is_replayed_with_the_first_result_among_its_arguments() {
+    run(async {
+        let settings = "profile = 'nextjs'\nkey_from = ['form:key']";
+        let (cluster, api) = start(settings, "{}").await;
+        let credential = format!("Bearer {}", api_key("a"));
+        let headers = [
+            ("authorization", &*credential),
+            ("next-action", "7f"),
+            ("content-type", "multipart/form-data; boundary=b"),
+        ];
+        let part = |name: &str, value: &str| {
+            format!("--b\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n")
+        };
+        for (state, is_replay) in [("null", false), (r#""cut \ud83d""#, true)] {
+            let body = part("_1_key", "k") + &part("0", &format!(r#"[{state},"$K1"]"#)) + "--b--";
+            let got = send(cluster.gateway(0), Method::POST, "/orders", &headers, body).await;
+            assert_eq!(got.unwrap().is_replay(), is_replay);
+        }
+        assert_eq!(api.ledger().len(), 1);
+    });
+}
+
+#[test]
+fn body_rules_read_the_response() {
+    for (reply, executions, is_replay) in [
+        (r#"{"state":"paid","note":"\ud83d"}"#, 1, true),
+        (r#"{"state":"retry","note":"\ud83d"}"#, 2, false),
+        // A client may read either member.
+        (r#"{"state":"retry","state":"paid","note":"\ud83d"}"#, 1, false),
+    ] {
+        run(async {
+            let (cluster, api) = start("store.release = { '/state' = 'retry' }", reply).await;
+            post(&cluster, "k", "{}").await;
+            assert_eq!(post(&cluster, "k", "{}").await.is_replay(), is_replay, "{reply}");
+            assert_eq!(api.executions("k"), executions, "{reply}");
+        });
+    }
+}
+
+#[test]
+fn reconciler_reads_the_lookup() {
+    const PAYMENT: &str = r#"{"state":"paid","note":"\ud83d"}"#;
+    run(async {
+        let lookups = Server::start(|_| format!("HTTP/1.1 200 OK\r\n\r\n{PAYMENT}").into()).await;
+        let settings = format!(
+            "[operation.reconcile]\nurl = 'http://{}/payments/{{upstream_key}}'\n\
+             found.'/state' = 'paid'\nresponse.status = 201",
+            lookups.address
+        );
+        let (cluster, _api) = start(&settings, "{}").await;
+        let order = Order::new("k").path("/orders?drop=after");
+        order.post(cluster.gateway(0)).await;
+
+        until("it is completed", async || order.post(cluster.gateway(0)).await.is_replay()).await;
+        assert_eq!(order.post(cluster.gateway(0)).await.text(), PAYMENT);
+    });
+}
