@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use super::real_servers::Server;
 use crate::support::cluster::{Cluster, Setup};
+use crate::support::console::Admin;
 use crate::support::http::{HttpResponse, Order, send};
 use crate::support::policy::{admin, api_key, policy};
 use crate::support::upstream::{Upstream, whole};
@@ -19,7 +20,10 @@ async fn start(settings: &str, reply: &'static str) -> (Cluster, Upstream) {
     });
     let operation = format!("[[operation]]\nmatch = 'POST /orders'\n{settings}\n");
     let rules = admin("ops", "operator") + &operation;
-    (Setup::single(policy(&["a"], &rules), api.address).start().await, api)
+    let cluster = Setup::single(policy(&["a"], &rules), api.address).start().await;
+    // The second digest waits for its feature version.
+    Admin("ops", cluster.api(0)).features_active().await;
+    (cluster, api)
 }
 
 async fn post(cluster: &Cluster, key: &str, body: &str) -> HttpResponse {
@@ -56,13 +60,28 @@ fn mcp_call_is_replayed_under_a_new_id() {
 #[test]
 fn released_mcp_call_keeps_its_derived_key_under_a_new_id() {
     run(async {
-        let settings = "profile = 'json-rpc'\nforward.key = 'derived'\n\
-                        store.release = { '/result' = 'later' }";
-        let (cluster, api) = start(settings, r#"{"jsonrpc":"2.0","id":1,"result":"later"}"#).await;
-        for id in [1, 2] {
+        let settings =
+            "profile = 'json-rpc'\nforward.key = 'derived'\nlease = '2s'\nmax_execution = '2s'";
+        let (cluster, api) = start(settings, "{}").await;
+        let ops = Admin("ops", cluster.api(0));
+        let lose = async |id: usize| {
             let call = format!(r#"{{"jsonrpc":"2.0","id":{id},"method":"a","params":["\ud83d"]}}"#);
-            assert_eq!(post(&cluster, "k", &call).await.json()["result"], "later");
-        }
+            let order = Order::new("k").path("/orders?drop=after").body(&call);
+            until("the call runs", async || {
+                order.post(cluster.gateway(0)).await;
+                api.ledger().len() == id
+            })
+            .await;
+        };
+
+        lose(1).await;
+        let record = ops.get("records?key=k").await["records"][0].take();
+        let id = record["record"].as_str().unwrap();
+        let target = format!("--api {} --record {id} --fence {}", ops.1, record["fence"]);
+        let release = format!("records resolve {target} --released --force --reason checked");
+        cluster.cli(&release).await.unwrap();
+        lose(2).await;
+
         let keys = Vec::from_iter(api.ledger().into_iter().map(|execution| execution.key));
         assert_eq!(keys, [keys[0].as_str(); 2]);
     });
