@@ -112,7 +112,7 @@ impl<'a> ClaimBuilder<'a> {
         let had_other_name = self.had_other_name(store, &content);
         let details = store.stores_details().then(|| self.details(&content, &name, store));
         let input = ClaimInput::new(content, || OutlineKey::new(&store.outline_secret(), &name));
-        let is_indexed = !self.route.settings.references.is_empty() && store.stores_annex();
+        let is_indexed = self.route.settings.is_indexed() && store.stores_annex();
         let (policy, route, tenant) = (self.policy, self.route, &self.record.identity.tenant);
         let journal = super::journal::claim(store, self.policy, self.route, &name, self.proof)?;
         let journal = journal.filter(|_| self.may_resume);
@@ -183,7 +183,7 @@ impl<'a> ClaimBuilder<'a> {
             (None, _) => &Origin::of(&HeaderMap::new()),
         };
         super::request_log::note_request_id(&origin.request_id.0);
-        let references = &self.route.settings.references;
+        let references = &self.route.settings.searched_fields;
         let upstream_key = self.record.upstream_key.as_ref().map(|key| match key {
             ForwardedKey::Raw(key) => UpstreamKey::Raw(key),
             ForwardedKey::Derived { .. } => UpstreamKey::Derived,

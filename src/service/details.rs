@@ -26,7 +26,7 @@ use self::head::Head;
 pub(crate) use self::origin::{
     Origin, Place, TraceContext, machine_name, name_gateway, own_gateway,
 };
-pub(crate) use self::terms::{Kind, term};
+pub(crate) use self::terms::Kind;
 use super::claim_input::ClaimContent;
 use crate::config::operation::references::{NAME_BYTES_MAX, Reference};
 use crate::config::{Field, Source};

@@ -46,10 +46,11 @@ pub(super) struct ListQuery {
     /// The client's key, the key that the upstream received, or a step's provider key.
     pub(super) key: Option<String>,
     pub(super) request_id: Option<String>,
-    /// The value of one of the operation's `references`.
+    /// The value of one of the operation's `references`, or else of a parameter of its route.
     pub(super) reference: Option<String>,
     pub(super) trace_id: Option<String>,
-    /// A reference, key, request ID or trace ID, or the `instance` of an unknown outcome.
+    /// A reference, route parameter, key, request ID or trace ID, or the `instance` of an unknown
+    /// outcome.
     pub(super) q: Option<String>,
     /// Only records in this state. Any but `indeterminate` needs a value to search for.
     pub(super) state: Option<String>,

@@ -1,8 +1,8 @@
 //! Finds records in any state by reference, key, request ID, trace ID or stored status.
 //!
 //! A search has three stages, and each record belongs to one of them. The index has the records of
-//! operations that list references. The indeterminate queue is read next, because it is short and
-//! its derived keys are not indexed. The remaining records can only be scanned.
+//! operations that list references, and of money routes with parameters. The indeterminate queue is
+//! read next, because it is short and its derived keys are not indexed. The rest must be scanned.
 //!
 //! A scan takes minutes in a large store, so the first page starts with *early* matches: the
 //! records that a key names, and the requests that are being retried. Their stages leave them out.
@@ -26,7 +26,7 @@ use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::config::Policy;
 use crate::problem::{Code, Problem, instance};
 use crate::service::backend::Store;
-use crate::service::details::{Details, Kind, term};
+use crate::service::details::{Details, Kind};
 use crate::service::journal::wire;
 use crate::service::next::is_listed_as_retried;
 
@@ -207,7 +207,7 @@ impl<'a> Search<'a> {
         let (kinds, value) = self.needles.first().copied().unwrap_or_default();
         Ok(match cursor.stage {
             Stage::Index => {
-                let terms = Vec::from_iter(kinds.iter().map(|kind| term(&kind.stored(value))));
+                let terms = Vec::from_iter(kinds.iter().flat_map(|kind| kind.terms(value)));
                 step(self.backend.search(Some(terms), name, deadline).await?)
             }
             Stage::Queue => {
@@ -282,14 +282,14 @@ pub(super) async fn of_only_caller(
 
 /// The values that a query searches for. The first is looked up in the index.
 pub(super) fn needles(query: &ListQuery) -> Vec<Needle<'_>> {
-    use Kind::{DerivedKey, Key, Reference, RequestId, TraceId};
+    use Kind::{DerivedKey, Key, Parameter, Reference, RequestId, TraceId};
 
     let given: [(&'static [Kind], _); 5] = [
         (&[RequestId], &query.request_id),
         (&[TraceId], &query.trace_id),
         (&[Reference], &query.reference),
         (&[Key, DerivedKey], &query.key),
-        (&[Reference, Key, RequestId, TraceId, DerivedKey], &query.q),
+        (&[Reference, Parameter, Key, RequestId, TraceId, DerivedKey], &query.q),
     ];
     given.into_iter().filter_map(|(kinds, value)| Some((kinds, value.as_deref()?))).collect()
 }

@@ -251,7 +251,7 @@ pub(in crate::api) async fn list(
 
 /// An earlier release scans only the records that are not indexed, which would hide all others.
 fn require_full_scan(api: &Api) -> Result<(), Problem> {
-    let has_index = api.policy.listed().any(|operation| !operation.references.is_empty());
+    let has_index = api.policy.listed().any(|operation| operation.is_indexed());
     if has_index && matches!(api.backend, Store::Cluster(..)) && !api.backend.supports(RELEASE_0_6)
     {
         return Err(Problem::unavailable(

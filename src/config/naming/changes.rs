@@ -389,6 +389,7 @@ fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool
         echo: _,
         redelivery: _,
         references: _,
+        searched_fields: _,
         lacks_references: _,
         reconcile: _,
         resume: _,

@@ -1,6 +1,7 @@
 //! Reads `references`: request fields that a record stores so that people can find the request.
 
 use super::scope_by::{Field, Source, one_member};
+use crate::config::Route;
 use crate::config::syntax::section::Section;
 
 pub(crate) const REFERENCES_MAX: usize = 8;
@@ -32,6 +33,15 @@ pub(crate) fn read(section: &Section<'_>) -> Option<Vec<Reference>> {
         }
     }
     (references.len() == names.len()).then_some(references)
+}
+
+/// What a record stores: the `listed` references, and then as many of the route's parameters as
+/// fit. Those are named `path:NAME`.
+pub(super) fn with_parameters(listed: &[Reference], route: Option<&Route>) -> Vec<Reference> {
+    let fields = route.into_iter().flat_map(Route::segment_parameters).map(Source::Path);
+    let parameters = fields.map(|field| Reference { name: field.to_string(), field });
+    let unlisted = parameters.filter(|parameter| !listed.contains(parameter));
+    listed.iter().cloned().chain(unlisted).take(REFERENCES_MAX).collect()
 }
 
 fn field(name: &str) -> Result<Source, String> {

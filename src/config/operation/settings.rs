@@ -71,6 +71,8 @@ pub(crate) struct OperationSettings {
     pub(crate) service: Option<String>,
     /// The request fields stored for operators.
     pub(crate) references: Vec<Reference>,
+    /// Those fields and the parameters of its route, by all of which a search finds a record.
+    pub(crate) searched_fields: Vec<Reference>,
     /// Whether it moves money, and nothing says which order a record belongs to.
     pub(crate) lacks_references: bool,
     /// How to look up an indeterminate request.
@@ -133,6 +135,10 @@ impl OperationSettings {
         let timing = ResponseTiming::read(section, view.as_ref());
         let references = references::read(section);
         let reconcile = reconcile::read(section, references.as_deref().unwrap_or_default());
+        let route = view.as_ref().and_then(|view| view.route.as_ref());
+        let searched_fields =
+            references::with_parameters(references.as_deref().unwrap_or_default(), route);
+        let names_order = !searched_fields.is_empty() || section.has("natural_key");
         let (body_rules, echo) = (BodyRules::read(section), EchoHeaders::read(section));
         let resume_options = resume::read_options(section);
         let lacks_journal = resume::lacks_journal(section);
@@ -142,7 +148,8 @@ impl OperationSettings {
             view.as_ref().is_some_and(|it| it.headers == ["idempotency-key"] && !it.quoted_keys);
         let settings = Self {
             has_fallback_header: has_usual_header && !section.has("headers"),
-            lacks_references: money && !section.has("references") && !section.has("natural_key"),
+            lacks_references: money && !section.has("references") && !names_order,
+            searched_fields,
             body_rules,
             echo,
             redelivery: Redelivery::read(section),
@@ -192,6 +199,12 @@ impl OperationSettings {
             Protocol::Http if self.webhook => WEBHOOK,
             Protocol::Http => self.profile.name(),
         }
+    }
+
+    /// Whether its records are in the search index. That nearly doubles their size, so a route's
+    /// parameters alone put them there only if it moves money.
+    pub(crate) fn is_indexed(&self) -> bool {
+        !self.references.is_empty() || (self.money && !self.searched_fields.is_empty())
     }
 
     /// Whether a key or a reference is in a protobuf message.

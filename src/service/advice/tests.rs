@@ -135,7 +135,7 @@ fn listed_route_is_found_again_by_its_pattern() {
     for route in ["/orders/{order}/pay", "/orders/7/pay", "/{*rest}"] {
         let listed = format!("[[operation]]\nmatch = 'POST {route}'\nmoney = true");
         let policy = policy(&listed);
-        let advice = seen(&policy, Symptom::NoReferences, 0).advice(&policy);
+        let advice = seen(&policy, Symptom::KeylessPayment, 0).advice(&policy);
         assert_eq!(advice[0].site.route(), format!("POST {route}"));
     }
 }

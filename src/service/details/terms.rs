@@ -10,6 +10,9 @@ use super::{Details, ID_BYTES_MAX, VALUE_BYTES_MAX, truncated};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Reference,
+    /// A route's parameter beside listed references. It may name a shop, and `records release
+    /// --reference 17` must not release every payment of shop 17.
+    Parameter,
     Key,
     /// A key that depends on the generation. It is unknown when a claim is made, so not indexed.
     DerivedKey,
@@ -28,7 +31,13 @@ impl Details<'_> {
             (Kind::RequestId, self.request_id.as_deref().map(Cow::from)),
             (Kind::TraceId, self.trace.map(|trace| trace.trace_id_hex().into())),
         ];
-        let references = self.references.values().map(|value| (Kind::Reference, (*value).into()));
+        let is_parameter = |name: &str| name.starts_with("path:");
+        let has_listed = !self.references.keys().all(|name| is_parameter(name));
+        let references = self.references.iter().map(move |(name, value)| {
+            let kind =
+                if has_listed && is_parameter(name) { Kind::Parameter } else { Kind::Reference };
+            (kind, value.trim().into())
+        });
         references.chain(single.into_iter().filter_map(|(kind, value)| Some((kind, value?))))
     }
 
@@ -40,20 +49,30 @@ impl Details<'_> {
 }
 
 impl Kind {
-    /// `value` as a record would store it.
+    /// `value` as a search compares it. Nobody can see that an order number ends in a space.
     pub(crate) fn stored(self, value: &str) -> Cow<'_, str> {
         match self {
-            Self::Reference => truncated(value, VALUE_BYTES_MAX),
+            Self::Reference | Self::Parameter => {
+                truncated(value, VALUE_BYTES_MAX).trim().to_owned().into()
+            }
             Self::RequestId => truncated(value, ID_BYTES_MAX),
             Self::TraceId => value.to_ascii_lowercase().into(),
             Self::Key | Self::DerivedKey => value.into(),
         }
     }
+
+    /// The terms under which the index may have `value`. Records of 0.12.0 have their references
+    /// there with any spaces around them.
+    pub(crate) fn terms(self, value: &str) -> impl Iterator<Item = u64> + use<> {
+        let compared = term(&self.stored(value));
+        let exact = (self == Self::Reference).then(|| term(&truncated(value, VALUE_BYTES_MAX)));
+        exact.filter(|exact| *exact != compared).into_iter().chain([compared])
+    }
 }
 
 /// The search term of a stored value. Encryption replaces it with a keyed one. Terms may collide,
 /// so a record that has one must still be compared.
-pub(crate) fn term(value: &str) -> u64 {
+fn term(value: &str) -> u64 {
     let mut digest = Context::new(&SHA256);
     digest.update(b"oncegate search term 1\0");
     digest.update(value.as_bytes());

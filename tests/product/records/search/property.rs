@@ -86,6 +86,7 @@ fn time(record: &Value) -> &str {
 
 fn passes(record: &Value, filter: &str, wanted: &str) -> bool {
     match filter {
+        "q" if record["references"]["path:end"] == wanted => true,
         "q" => SEARCHED.iter().any(|filter| passes(record, filter, wanted)),
         "since" => time(record) >= wanted,
         "until" => time(record) <= wanted,
