@@ -39,6 +39,7 @@ mod approval;
 mod audit;
 mod audit_trail;
 mod backup;
+mod cause_groups;
 mod certificates;
 mod clock;
 mod cluster;
@@ -106,6 +107,7 @@ pub(crate) mod responses {
     pub(crate) use super::advice::{AdviceList, AdviceView, RouteView};
     pub(crate) use super::audit::AuditEntry;
     pub(crate) use super::backup::BackupView;
+    pub(crate) use super::cause_groups::CauseGroup;
     pub(crate) use super::certificates::CertificateView;
     pub(crate) use super::clock::{AcceptClockResponse, ClockStepView};
     pub(crate) use super::cluster::{

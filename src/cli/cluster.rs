@@ -18,6 +18,7 @@ mod restore;
 mod safe_to_stop;
 mod storage;
 mod table;
+mod unfinished;
 
 use std::time::{Duration, Instant};
 
@@ -71,7 +72,7 @@ enum ClusterCommand {
     #[command(after_help = "Example:\n  \
         oncegate cluster prepare --config /etc/oncegate/oncegate.toml")]
     Prepare(PrepareArgs),
-    /// Show nodes, shards and leaders, as reported by one node
+    /// Show nodes, shards, leaders and unfinished requests, as reported by one node
     #[command(after_help = "Example:\n  \
         ONCEGATE_TOKEN=... oncegate cluster status --api 127.0.0.1:7201")]
     Status(StatusArgs),
@@ -419,7 +420,9 @@ fn status(args: &StatusArgs) -> Result<(), CliError> {
     if args.api.json {
         println!("{status}");
     } else {
-        print!("{}", table::table(&decode(&status)?));
+        let status = decode(&status)?;
+        print!("{}", table::table(&status));
+        print!("{}", unfinished::lines(&args.api, &status));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Counts the unfinished requests by their failing step, and by who acts next.
+//! Counts the unfinished requests by their failing step, by their cause and by who acts next.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,13 +11,14 @@ use protocol::internal::Record;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::cause_groups::CauseGroup;
 use super::record_filter::{ANY_ACTOR, ListQuery};
 use super::record_search::Search;
 use super::records::{Item, list_queue, with_match};
 use crate::api::claims::outcome::rendered;
 use crate::api::record_view::time;
 use crate::api::{Api, extract};
-use crate::config::Role;
+use crate::config::{Policy, Role};
 use crate::problem::Problem;
 
 /// Applications may put IDs into the names of steps and errors.
@@ -34,6 +35,9 @@ pub(crate) struct StepGroups {
     /// All matching requests by who acts next, including those without a journal.
     #[serde(default)]
     pub(crate) actors: BTreeMap<String, u64>,
+    /// Up to 100 groups of them by route and cause. Those for an operator come first.
+    #[serde(default)]
+    pub(crate) causes: Vec<CauseGroup>,
     /// Whether there are more requests or groups than one call counts.
     pub(crate) partial: bool,
 }
@@ -56,7 +60,7 @@ pub(crate) struct StepGroup {
     since: Option<String>,
 }
 
-/// `GET /v1/admin/records/steps`: counts the unfinished requests by failing step and by actor.
+/// `GET /v1/admin/records/steps`: counts the unfinished requests by step, cause and actor.
 #[utoipa::path(
     get,
     path = "/v1/admin/records/steps",
@@ -79,7 +83,8 @@ pub(in crate::api) async fn step_groups(
     loop {
         let count = |name: &RecordName, record: &Record| {
             if bounds.admits(record) {
-                with_match(&api, &admin, &query, name, record, |item| counts.add(item, record));
+                let add = |item: Item<'_>| counts.add(&api.policy, item, record);
+                with_match(&api, &admin, &query, name, record, add);
             }
             false
         };
@@ -96,13 +101,28 @@ pub(in crate::api) async fn step_groups(
     counts.groups.sort_by_cached_key(|group| {
         (std::cmp::Reverse(group.requests), group.operation.clone(), group.step.clone())
     });
+    CauseGroup::sort(&mut counts.causes);
     Ok(rendered(&counts))
 }
 
+/// When a request entered the queue, or began if it is not there.
+fn waiting_since(record: &Record) -> Option<String> {
+    record.indeterminate_since().or_else(|| Some(record.generation()?.began_at())).map(time)
+}
+
 impl StepGroups {
-    fn add(&mut self, item: Item<'_>, record: &Record) {
+    /// The number of requests, which is a lower bound if they are `partial`.
+    pub(crate) fn total(&self) -> u64 {
+        self.actors.values().sum()
+    }
+
+    fn add(&mut self, policy: &Policy, item: Item<'_>, record: &Record) {
         let Some(next) = &item.next else { return };
         *self.actors.entry(next.actor.clone()).or_default() += 1;
+        if let Some(group) = waiting_since(record).and_then(|at| CauseGroup::of(policy, &item, at))
+        {
+            group.add_to(&mut self.causes);
+        }
 
         let Some(step) = item.failing_step() else { return };
         let operation = item.named.operation.unwrap_or_default();
@@ -136,7 +156,6 @@ impl StepGroup {
         }
 
         // These times have a fixed width, so they sort as text.
-        let since = record.indeterminate_since().or_else(|| Some(record.generation()?.began_at()));
-        self.since = self.since.take().into_iter().chain(since.map(time)).min();
+        self.since = self.since.take().into_iter().chain(waiting_since(record)).min();
     }
 }

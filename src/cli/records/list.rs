@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use super::read::OTHERS_MAY_MATCH;
 use super::session::{Session, block_on};
 use crate::api::record_view::STATES;
-use crate::api::responses::{AdminRecord, ReconcilerView};
+use crate::api::responses::{AdminRecord, ReconcilerView, StepGroups};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::cells::labelled;
@@ -28,7 +28,7 @@ pub(super) struct ListArgs {
     /// Only records in this state. Any but indeterminate needs a value to search for
     #[arg(long, value_parser = PossibleValuesParser::new(STATES))]
     state: Option<String>,
-    /// Also look for --reference in records from before their operation was indexed
+    /// Also look for --reference in records that are not indexed
     #[arg(long, requires = "reference")]
     scan: bool,
     /// List the newest records in any state
@@ -184,6 +184,14 @@ impl Filters {
         }
     }
 
+    /// Counts the unfinished requests that match these filters and are in `state`.
+    fn count(&self, api: &ApiArgs, state: Option<&str>) -> Result<Value, CliError> {
+        let state = state.map(|state| ("state", state.to_owned()));
+        let query = self.query(None, PAGE_MAX).into_iter().chain(state);
+        let query = query.map(|(name, value)| (name.to_owned(), Value::from(value))).collect();
+        api.get("/v1/admin/records/steps", &query)
+    }
+
     fn query(&self, after: Option<String>, limit: usize) -> Vec<(&'static str, String)> {
         let parameters = [
             ("limit", &Some(limit.to_string())),
@@ -211,9 +219,7 @@ impl Filters {
 
 pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
     if args.by_step {
-        let query = args.filters.query(None, PAGE_MAX).into_iter();
-        let query = query.map(|(name, value)| (name.to_owned(), Value::from(value))).collect();
-        let response = args.api.get("/v1/admin/records/steps", &query)?;
+        let response = args.filters.count(&args.api, None)?;
         if !args.api.json {
             return super::steps::print_groups(&response);
         }
@@ -253,14 +259,29 @@ pub(super) fn run(args: &ListArgs) -> Result<(), CliError> {
         println!("{}", json!({ "records": records, "next": next }));
         return Ok(());
     }
-    match next {
-        Some(next) => println!("next page: --after {next}"),
-        None if is_search && (records.is_empty() || !are_waiting) => {
-            println!("{} found", records.len());
-        }
-        None => println!("{} waiting", records.len()),
+
+    let listed = records.len();
+    let is_whole = next.is_none() && args.after.is_none();
+    if !is_search && !is_whole {
+        println!("{listed} of {} waiting", total(args));
+    } else if next.is_none() {
+        let is_found = is_search && (listed == 0 || !are_waiting);
+        println!("{listed} {}", if is_found { "found" } else { "waiting" });
+    }
+    if let Some(next) = next {
+        println!("next page: --after {next}");
     }
     Ok(())
+}
+
+/// The size of a list that has several pages. A failed count does not fail the page.
+fn total(args: &ListArgs) -> String {
+    let response = args.filters.count(&args.api, args.state.as_deref());
+    match response.and_then(|response| decode::<StepGroups>(&response)) {
+        Ok(counts) if counts.partial => format!("at least {}", counts.total()),
+        Ok(counts) => counts.total().to_string(),
+        Err(_) => "an unknown number".to_owned(),
+    }
 }
 
 fn print_record(listed: &AdminRecord<'_>, shows_every_state: bool) {

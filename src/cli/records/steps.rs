@@ -54,7 +54,7 @@ pub(super) fn lines(record: &AdminRecord<'_>) -> Vec<String> {
 }
 
 pub(super) fn print_groups(response: &Value) -> Result<(), CliError> {
-    let StepGroups { groups, actors, partial } = decode(response)?;
+    let StepGroups { groups, actors, partial, .. } = decode(response)?;
     for it in &groups {
         let details = labelled([
             ("operation", json!(it.operation)),
