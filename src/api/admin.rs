@@ -45,6 +45,7 @@ mod clock;
 mod cluster;
 mod credential;
 mod digest;
+mod earlier_decision;
 mod erase;
 mod erasure;
 mod forget;

@@ -17,7 +17,7 @@ const LIMIT_DEFAULT: usize = 50;
 
 const TABLE_COLUMNS: [&str; 6] = ["at", "by", "action", "outcome", "tenant", "reason"];
 
-const CSV_COLUMNS: [&str; 12] = [
+const CSV_COLUMNS: [&str; 13] = [
     "at",
     "by",
     "action",
@@ -30,6 +30,7 @@ const CSV_COLUMNS: [&str; 12] = [
     "log_id",
     "record",
     "id",
+    "key",
 ];
 
 #[derive(Debug, Args)]
@@ -171,12 +172,17 @@ fn print_table(entries: &[AuditEntry]) {
         println!("{}", Vec::from_iter(cells).join("  ").trim_end());
     };
     print_row(&header);
-    for (row, AuditEntry { entry, .. }) in rows.iter().zip(entries) {
+    for (row, AuditEntry { key, entry, .. }) in rows.iter().zip(entries) {
         print_row(row);
         let Entry { details, operation, record, log_id, error, .. } = entry;
         let details = details.iter().map(|(name, value)| (name.as_str(), value.clone()));
-        let fields =
-            [("operation", operation), ("record", record), ("log_id", log_id), ("error", error)];
+        let fields = [
+            ("operation", operation),
+            ("key", key),
+            ("record", record),
+            ("log_id", log_id),
+            ("error", error),
+        ];
         let line = labelled(details.chain(fields.map(|(name, value)| (name, json!(value)))));
         if !line.is_empty() {
             println!("    {line}");

@@ -30,7 +30,7 @@ use sha2::{Digest, Sha256};
 use utoipa::ToSchema;
 
 use super::progress::StepFinding;
-use super::{Call, Target, from_id, named, reason_of};
+use super::{Call, Target, earlier_decision, from_id, named, reason_of};
 use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::outcome::rendered;
 use crate::api::record_view::{time, unnamed_operation};
@@ -188,21 +188,28 @@ impl<'a> Proposal<'a> {
         }
         let slot = Slot::read(backend, target, call.deadline).await?;
         let releases = |action| !matches!(action, ApprovalAction::Forget | ApprovalAction::Correct);
-        let Some(slot) = slot.filter(|it| releases(it.action) == releases(self.action)) else {
-            return Err(conflict(match self.action {
+        let refusal = match slot.filter(|it| releases(it.action) == releases(self.action)) {
+            Some(slot) if slot.fence == self.fence => {
+                return self.review_in(api, call, target, slot).await;
+            }
+            Some(_) => {
+                let detail = "the record has changed: read it again for its current fence";
+                Problem::new(Code::StaleFence, detail)
+            }
+            None => conflict(match self.action {
                 ApprovalAction::Release => "only an indeterminate record can be resolved",
                 ApprovalAction::Decide | ApprovalAction::Resume | ApprovalAction::Accept => {
                     "pause the request first"
                 }
                 ApprovalAction::Forget => "only a completed record can be forgotten",
                 ApprovalAction::Correct => "only a completed record can be corrected",
-            }));
+            }),
         };
-        if slot.fence != self.fence {
-            let detail = "the record has changed: read it again for its current fence";
-            return Err(Problem::new(Code::StaleFence, detail));
-        }
-        self.review_in(api, call, target, slot).await
+        let seen = Fence::from_number(self.fence);
+        Err(match earlier_decision::find(backend, &target.name, seen, call.deadline).await {
+            Some(detail) => Problem::new(refusal.code(), detail),
+            None => refusal,
+        })
     }
 
     /// Like [`Self::review`], for an action on `target` and other records. `subject` describes it,

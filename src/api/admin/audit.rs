@@ -63,6 +63,9 @@ pub(crate) struct AuditEntry {
     id: String,
     /// When the action began, in cluster time.
     pub(crate) at: String,
+    /// The idempotency key in `record`, unless that holds only its digest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<String>,
     #[serde(flatten)]
     pub(crate) entry: Entry,
 }
@@ -141,7 +144,8 @@ impl<'a> Scan<'a> {
                     if entries.len() == self.limit {
                         return Ok(AuditPage { entries, next: last.map(format_id) });
                     }
-                    entries.push(AuditEntry { id: format_id(id), at: time(id.at), entry });
+                    let key = key_of(&entry);
+                    entries.push(AuditEntry { id: format_id(id), at: time(id.at), key, entry });
                 }
                 last = Some(id);
             }
@@ -165,6 +169,13 @@ impl<'a> Scan<'a> {
             && (tenant.is_none() || *tenant == entry.tenant)
             && self.log_ids.as_ref().is_none_or(|ids| log_id.is_some_and(|it| ids.contains(it)))
     }
+}
+
+/// The record's ID already reveals this to whoever may see the entry.
+fn key_of(entry: &Entry) -> Option<String> {
+    let (_, key) = from_id(entry.record.as_deref()?).ok()?.parts()?;
+    let is_digest = key.strip_prefix("digest:").is_some_and(|digest| digest.len() == 64);
+    (!is_digest).then_some(key)
 }
 
 /// The texts sort as the IDs do.

@@ -26,7 +26,8 @@ impl Call<'_> {
         Ok(entry.user_id(self.admin.user_id()))
     }
 
-    /// An entry for an action on a record.
+    /// An entry for an action on a record. The caller checks the `reason`, because that of an
+    /// approval also holds the requester's, and so may exceed the limit.
     pub(super) async fn record_entry(
         &self,
         backend: &Store,
@@ -35,7 +36,9 @@ impl Call<'_> {
         reason: &str,
     ) -> Result<Entry, Problem> {
         let stored = backend.listed_name(&target.name, self.deadline).await?;
-        Ok(self.entry(action, Some(reason))?.record(self.audit_log, &stored, &target.matched.name))
+        let entry =
+            Entry::new(action, &self.admin.name, Some(reason)).user_id(self.admin.user_id());
+        Ok(entry.record(self.audit_log, &stored, &target.matched.name))
     }
 
     /// Commits the request's only entry. Nothing may be changed before this has succeeded.

@@ -21,7 +21,7 @@ use utoipa::ToSchema;
 
 use super::approval::{ApprovalAction, ApprovalState, Proposal, Review};
 use super::next::NextView;
-use super::{Call, RecordSelector, Target, reason_of, sender};
+use super::{Call, RecordSelector, Target, earlier_decision, reason_of, sender};
 use crate::api::Api;
 use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::body::ResponseBody;
@@ -399,12 +399,22 @@ fn rejection(
     let Some(record) = record.filter(|record| view(now, record).is_some()) else {
         return Problem::new(Code::NotFound, "there is no record of this key");
     };
-    match outcome {
+    let problem = match outcome {
         Outcome::Stale { .. } => Problem::new(
             Code::StaleFence,
             "the record has changed: read it again for its current fence; nothing was changed",
         ),
         _ => conflict(now, record, api.forecast.next(command.name(), record, now), command),
+    };
+    let earlier = match command {
+        Command::Resolve { fence, .. }
+        | Command::Correct { fence, .. }
+        | Command::Forget { fence, .. } => earlier_decision::describe(now, record, *fence),
+        _ => None,
+    };
+    match earlier {
+        Some(detail) => Problem::new(problem.code(), detail),
+        None => problem,
     }
 }
 
@@ -439,7 +449,10 @@ fn conflict(now: Timestamp, record: &Record, next: Option<Next>, command: &Comma
              or set \"force\" (--force)",
             time(at)
         ),
-        (_, Command::Resolve { .. }) => "only an indeterminate record can be resolved".to_owned(),
+        (_, Command::Resolve { .. }) => {
+            let state = view(now, record).map_or("gone", |shown| shown.state);
+            format!("only an indeterminate record can be resolved, and this one is {state}")
+        }
         (_, Command::Correct { .. }) => "only a completed record can be corrected".to_owned(),
         _ => "only a completed record can be forgotten".to_owned(),
     };

@@ -100,7 +100,8 @@ pub(in crate::api) async fn resume(
     request: Request,
 ) -> Result<Response, Problem> {
     let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
-    let SteerBody { record, mut reason, force, approves } = extract::body(&call.body)?;
+    let SteerBody { record, reason, force, approves } = extract::body(&call.body)?;
+    let mut reason = reason_of(&reason)?.to_owned();
     let (found, mut requested_by) = (Found::read(&api, &call, &record).await?, None);
     let generation = found.record.generation();
     let journal = generation.and_then(|generation| generation.journal.as_deref());
@@ -114,8 +115,7 @@ pub(in crate::api) async fn resume(
             return Err(Problem::new(Code::StateConflict, detail));
         }
         let fence = found.check(&Steering::Resume)?.as_number();
-        let proposal =
-            Proposal::new(ApprovalAction::Resume, fence, reason_of(&reason)?, approves.as_deref());
+        let proposal = Proposal::new(ApprovalAction::Resume, fence, &reason, approves.as_deref());
         let review = Proposal { force, ..proposal }.review(&api, &call, &found.target).await?;
         match review {
             Review::Approved(with_request, by) => (reason, requested_by) = (with_request, by),
@@ -140,8 +140,9 @@ pub(in crate::api) async fn pause(
 ) -> Result<Response, Problem> {
     let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
     let SteerBody { record, reason, .. } = extract::body(&call.body)?;
+    let reason = reason_of(&reason)?;
     let found = Found::read(&api, &call, &record).await?;
-    let entry = call.record_entry(&api.backend, &found.target, "record.pause", &reason).await?;
+    let entry = call.record_entry(&api.backend, &found.target, "record.pause", reason).await?;
     call.audit(entry).await?;
     found.submit(&api, &call, Steering::Pause(call.admin.name.clone())).await
 }

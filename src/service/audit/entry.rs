@@ -16,7 +16,7 @@ use crate::problem::Code;
 /// The version of the stored form. Adding a field does not change it.
 const VERSION: u32 = 1;
 
-/// The maximum length of a reason in bytes. Reasons are also stored in a record's history.
+/// The maximum length of a reason in characters. Reasons are also stored in a record's history.
 const REASON_MAX: usize = 500;
 
 /// Other text is cut at this many bytes, and a longer record name is omitted.
@@ -112,8 +112,8 @@ impl Ending {
 /// Trims and validates a reason. The error is the rule, in words that follow the field's name.
 pub(crate) fn check_reason(reason: &str) -> Result<&str, String> {
     let reason = reason.trim();
-    if reason.is_empty() || reason.len() > REASON_MAX || reason.contains(char::is_control) {
-        return Err(format!("must be 1 to {REASON_MAX} bytes of text in one line"));
+    if !(1..=REASON_MAX).contains(&reason.chars().count()) || reason.contains(char::is_control) {
+        return Err(format!("must be 1 to {REASON_MAX} characters of text in one line"));
     }
     Ok(reason)
 }
