@@ -68,6 +68,16 @@ groups:
           summary: 'Most requests of {{ or $labels.operation "unlisted routes" }} fail'
           runbook_url: docs/operations/runbook.md#oncegatemoneyfailing
 
+      # Only operations with `money` have the second metric.
+      - alert: OncegateMoneyUnprotected
+        expr: |
+          sum by (namespace, job, operation) (increase(oncegate_unprotected_requests_total[15m])) > 0
+          and on (namespace, job, operation) oncegate_money_requests_total
+        labels: { severity: warning }
+        annotations:
+          summary: 'Requests of {{ or $labels.operation "unlisted routes" }} move money without a key'
+          runbook_url: docs/operations/runbook.md#oncegatemoneyunprotected
+
       - alert: OncegateKeysRefused
         expr: sum by (namespace, job, service) (rate(oncegate_gateway_upstream_refused_keys_total[1m])) > 0
         for: 2m

@@ -864,6 +864,29 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: oncegate_unprotected_requests_total{job="j",operation="pay"}
+        values: 0x10 1x30
+      - series: oncegate_unprotected_requests_total{job="j",operation="keyed"}
+        values: 0x40
+      - series: oncegate_unprotected_requests_total{job="j",operation="comment"}
+        values: 0+5x40
+      - series: oncegate_money_requests_total{job="j",operation="pay",result="succeeded"}
+        values: 0+9x40
+      - series: oncegate_money_requests_total{job="j",operation="keyed",result="succeeded"}
+        values: 0+9x40
+    alert_rule_test:
+      - { alertname: OncegateMoneyUnprotected, eval_time: 10m, exp_alerts: [] }
+      - alertname: OncegateMoneyUnprotected
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, operation: pay }
+            exp_annotations:
+              summary: Requests of pay move money without a key
+              runbook_url: docs/operations/runbook.md#oncegatemoneyunprotected
+      - { alertname: OncegateMoneyUnprotected, eval_time: 30m, exp_alerts: [] }
+
+  - interval: 1m
+    input_series:
       - series: oncegate_quota_usage_ratio{job="j",node="1",tenant="near"}
         values: 0.7x10 0.85x120
       - series: oncegate_quota_usage_ratio{job="j",node="1",tenant="steady"}

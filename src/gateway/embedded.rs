@@ -263,6 +263,8 @@ pub(crate) fn pass(
     advisor: impl FnOnce() -> Advisor,
 ) -> HeaderMap {
     pass.count(sent, operation, traffic, advisor);
+    // Middleware does not report the response to such a request.
+    drop(traffic.unprotected(pass.is_exposed(operation)));
     HeaderMap::from_iter(pass.ignores_key().then_some((headers::STATUS, headers::IGNORED)))
 }
 

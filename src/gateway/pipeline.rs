@@ -200,6 +200,7 @@ impl Gateway {
         }
         let traffic = self.shared.traffic.of(&operation.name);
         let exposed = pass.is_exposed(operation).then(|| self.advisor(matched, head));
+        let unprotected = traffic.unprotected(exposed.is_some());
         pass.count(&head.headers, operation, traffic, || match &exposed {
             Some(advisor) => Cow::Borrowed(advisor),
             None => Cow::Owned(self.advisor(matched, head)),
@@ -217,6 +218,7 @@ impl Gateway {
         if has_observed_key {
             shadow::mark_redirect(&mut response);
         }
+        unprotected.answer(response.status().as_u16());
         if let Some(advisor) = exposed {
             advisor.answered_unprotected(response.status().as_u16());
         }

@@ -23,6 +23,10 @@ pub(crate) const EXECUTED: &str = "executed";
 pub(crate) const REPLAYED: &str = "replayed";
 pub(crate) const PASSED: &str = "passed";
 pub(crate) const INDETERMINATE: &str = "indeterminate";
+/// Set by a node that sees a shard without a working leader, whose records nobody has counted.
+pub(crate) const UNCOUNTED_SHARDS: &str = "uncounted_shards";
+/// The last minute's unprotected requests of an operation.
+pub(crate) const UNPROTECTED: &str = "unprotected";
 pub(crate) const EXECUTION_P99_MS: &str = "execution_p99_ms";
 pub(crate) const HELD_P99_MS: &str = "held_p99_ms";
 pub(crate) const LEASE_MS: &str = "lease_ms";
@@ -131,6 +135,7 @@ impl RecentReadings {
 struct Reading {
     counters: Values,
     indeterminate: u64,
+    uncounted_shards: u64,
     operations: BTreeMap<String, Values>,
     /// Counters by operation and name.
     traffic: BTreeMap<(String, String), u64>,
@@ -152,6 +157,8 @@ impl Reading {
                 continue;
             } else if line.name == "oncegate_indeterminate_records" {
                 reading.indeterminate += line.value as u64;
+            } else if line.name == "oncegate_shards_without_quorum" {
+                reading.uncounted_shards += line.value as u64;
             } else if let Some(name) = counter_name(&line) {
                 *reading.counters.entry(name).or_default() += line.value as u64;
             } else if let Some((name, value)) = operation_value(&line) {
@@ -179,7 +186,10 @@ impl Reading {
         let increases = self.counters.iter().map(|(name, total)| {
             (name.clone(), total.saturating_sub(*previous.counters.get(name).unwrap_or(&0)))
         });
-        let gauges = [(INDETERMINATE.to_owned(), self.indeterminate)];
+        let gauges = [
+            (INDETERMINATE.to_owned(), self.indeterminate),
+            (UNCOUNTED_SHARDS.to_owned(), self.uncounted_shards),
+        ];
         increases.chain(gauges).filter(|(_, value)| *value > 0).collect()
     }
 }
@@ -201,6 +211,7 @@ fn traffic_name(line: &Line<'_>) -> Option<String> {
     match line.name {
         api::OPERATION_REQUESTS => Some(format!("{OUTCOME}{}", line.label("outcome")?)),
         api::OPERATION_PROBLEMS => Some(format!("{ERROR}{}", line.label("code")?)),
+        api::UNPROTECTED_REQUESTS => Some(UNPROTECTED.into()),
         process::OVERLOAD => Some(format!("{}{}", resources::REFUSED, line.label("resource")?)),
         gateway::AUTH_CALLS => Some(format!("{AUTH}{}", line.label("result")?)),
         _ => None,

@@ -12,7 +12,7 @@ use self::money::MoneyResults;
 use crate::config::Policy;
 use crate::problem::{Code, Problem};
 use crate::telemetry::metrics::api::{
-    OPERATION_PROBLEMS, OPERATION_REQUESTS, STORED_ERRORS, UNPROTECTED_KEYS,
+    OPERATION_PROBLEMS, OPERATION_REQUESTS, STORED_ERRORS, UNPROTECTED_KEYS, UNPROTECTED_REQUESTS,
 };
 
 /// How many of the policy's operations get a label of their own.
@@ -24,6 +24,9 @@ const IDLE_LABELS_MAX: usize = 100;
 
 /// The errors that are exported at zero, so that an alert detects the first one.
 const UNKNOWN_OUTCOMES: [Code; 2] = [Code::OutcomeUnknown, Code::OutcomeIndeterminate];
+
+/// The statuses with which an API rejects a request for its caller or its path.
+pub(crate) const TURNED_AWAY: [u16; 4] = [401, 403, 404, 405];
 
 /// The counters of a policy's operations. They are registered once, so counting never allocates
 /// unless the request has failed.
@@ -45,8 +48,27 @@ pub(crate) struct OperationTraffic {
     pub(crate) misspelled_keys: Counter,
     pub(crate) money: MoneyResults,
     stored_errors: Counter,
+    unprotected: Counter,
     ignored_keys: Counter,
     unreadable_keys: Counter,
+}
+
+/// Counts an unprotected request when it is dropped, so also if its client leaves.
+pub(crate) struct Unprotected<'a>(Option<&'a Counter>);
+
+impl Unprotected<'_> {
+    /// A scanner's request has no key either, but the API does not run it.
+    pub(crate) fn answer(mut self, status: u16) {
+        self.0.take_if(|_| TURNED_AWAY.contains(&status));
+    }
+}
+
+impl Drop for Unprotected<'_> {
+    fn drop(&mut self) {
+        if let Some(counter) = self.0 {
+            counter.increment(1);
+        }
+    }
 }
 
 /// Counts everything as unlisted.
@@ -106,6 +128,7 @@ impl OperationTraffic {
             misspelled_keys: keys("misspelled"),
             money: MoneyResults::new(label, has_money),
             stored_errors: counter!(STORED_ERRORS, "operation" => label.to_owned()),
+            unprotected: counter!(UNPROTECTED_REQUESTS, "operation" => label.to_owned()),
             ignored_keys: keys("ignored"),
             unreadable_keys: keys("unreadable"),
         };
@@ -121,6 +144,11 @@ impl OperationTraffic {
         } else if is_key_unreadable {
             self.unreadable_keys.increment(1);
         }
+    }
+
+    /// Begins to count a request that has passed. It `is_exposed` if its retry would run again.
+    pub(crate) fn unprotected(&self, is_exposed: bool) -> Unprotected<'_> {
+        Unprotected(is_exposed.then_some(&self.unprotected))
     }
 
     /// Counts a response that is stored.

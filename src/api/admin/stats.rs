@@ -80,6 +80,8 @@ struct TrafficSample {
     errors: BTreeMap<String, u64>,
     /// The number of indeterminate records.
     indeterminate: u64,
+    /// Whether every shard had a leader to count them. If not, that number is a lower bound.
+    indeterminate_complete: bool,
     claim_p50_ms: Option<f64>,
     claim_p99_ms: Option<f64>,
 }
@@ -107,6 +109,8 @@ struct NodeStats {
 struct OperationStats {
     /// The last minute's requests, by outcome.
     requests: BTreeMap<String, u64>,
+    /// Those among the `passed` ones that a retry would run again.
+    unprotected: u64,
     /// The last minute's errors, by problem code.
     errors: BTreeMap<String, u64>,
     /// Shadow mode results by verdict, since each process started.
@@ -218,6 +222,7 @@ fn traffic((at, sample): (&Timestamp, &Sample)) -> TrafficSample {
         passed: value(names::PASSED),
         errors: with_prefix(&sample.series, names::ERROR),
         indeterminate: value(names::INDETERMINATE),
+        indeterminate_complete: value(names::UNCOUNTED_SHARDS) == 0,
         claim_p50_ms: quantile_ms(&buckets, 0.5),
         claim_p99_ms: quantile_ms(&buckets, 0.99),
     }
@@ -232,6 +237,7 @@ fn operations(reports: &[&Report], now: Timestamp) -> BTreeMap<String, Operation
             if is_current(report, now) {
                 add(&mut sum.requests, values, names::OUTCOME);
                 add(&mut sum.errors, values, names::ERROR);
+                sum.unprotected += values.get(names::UNPROTECTED).copied().unwrap_or(0);
             }
             let gauge = |name| values.get(name).copied().filter(|_| is_current(report, now));
             sum.execution_p99_ms = sum.execution_p99_ms.max(gauge(names::EXECUTION_P99_MS));

@@ -14,6 +14,9 @@ pub(crate) const OPERATION_REQUESTS: &str = "oncegate_operation_requests_total";
 /// Requests of operations with `money`, by `operation` and `result`.
 pub(crate) const MONEY_REQUESTS: &str = "oncegate_money_requests_total";
 
+/// Writes that ran without a record although their route is not exempt, by `operation`.
+pub(crate) const UNPROTECTED_REQUESTS: &str = "oncegate_unprotected_requests_total";
+
 /// Requests that passed unprotected although they may have a key, by `operation` and `reason`.
 pub(crate) const UNPROTECTED_KEYS: &str = "oncegate_unprotected_keys_total";
 
