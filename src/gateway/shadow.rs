@@ -171,7 +171,7 @@ impl<'a> Observer<'a> {
             self.advisor.received(&self.head.headers);
         }
         if let Verdict::Refused(code) = verdict {
-            self.advisor.failed(code);
+            self.advisor.predicted_refusal(code);
         }
         let Some(Granted { store, name, grant, policy }) = granted else { return };
         let (operation, started) = (self.route.settings, self.body.ended);
@@ -276,7 +276,7 @@ impl<'a> Observer<'a> {
             };
             let verdict = Verdict::by(decided, operation.replay);
             if let (Verdict::Replay, Some(status)) = (verdict, status) {
-                self.advisor.replayed(status);
+                self.advisor.predicted_replay(status);
             }
             return Ok((verdict, None));
         };

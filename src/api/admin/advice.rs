@@ -68,7 +68,7 @@ pub(crate) struct RouteView {
     /// The operation's `name`, if it has one.
     pub(crate) name: Option<String>,
     pub(crate) money: bool,
-    /// Whether the route is in shadow mode, whose counts say what enforcement would have done.
+    /// Whether the route is in shadow mode, whose findings say what enforcement would have done.
     pub(crate) shadow: bool,
     /// Whether a request under its present settings has given it a finding or advice.
     pub(crate) needs_attention: bool,
@@ -81,6 +81,12 @@ pub(crate) struct RouteView {
     pub(crate) replays: u64,
     /// oncegate's own errors, by code.
     pub(crate) refusals: BTreeMap<String, u64>,
+    /// The requests that ran in shadow mode, and that enforcement would have replayed.
+    #[serde(default)]
+    pub(crate) predicted_replays: u64,
+    /// Likewise, those that it would have refused, by code.
+    #[serde(default)]
+    pub(crate) predicted_refusals: BTreeMap<String, u64>,
     /// The API's errors that were stored, by status.
     pub(crate) stored_errors: BTreeMap<String, u64>,
     /// The headers that replays left out, apart from those such as `Date` and trace IDs.
@@ -129,7 +135,9 @@ impl RouteView {
         let route = site.to_string();
         let listed = settings.filter(|settings| settings.route.is_some());
         let name = listed.map(|listed| listed.name.clone());
-        let refusals = counts.refusals.iter().map(|(code, count)| (code.to_string(), *count));
+        let refusals = counts.sent_refusals().map(|(code, count)| (code.to_owned(), count));
+        let predicted =
+            counts.predicted_refusals.iter().map(|(code, count)| (code.to_string(), *count));
         let errors = counts.statuses.range(400..).filter(|(_, counts)| counts.stored > 0);
         Self {
             name: name.filter(|name| !route.ends_with(name.as_str())),
@@ -143,6 +151,8 @@ impl RouteView {
             executions: counts.executions,
             replays: counts.replays(),
             refusals: refusals.collect(),
+            predicted_replays: counts.predicted_replays,
+            predicted_refusals: predicted.collect(),
             stored_errors: errors.map(|(status, it)| (status.to_string(), it.stored)).collect(),
             omitted_headers: counts.omitted_headers().into_iter().map(str::to_owned).collect(),
             usual_status: counts.usual_status(),

@@ -55,6 +55,12 @@ pub(crate) struct Counts {
     /// oncegate's own errors, by code.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) refusals: BTreeMap<Cow<'static, str>, u64>,
+    /// Those among them that shadow mode has only predicted.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) predicted_refusals: BTreeMap<Cow<'static, str>, u64>,
+    /// Likewise, for the replays in `statuses`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) predicted_replays: u64,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) statuses: BTreeMap<u16, StatusCounts>,
     /// When the number of requests was last seen to rise.
@@ -150,6 +156,7 @@ impl Counts {
         add(&mut self.lost_on_reuse, other.lost_on_reuse);
         add(&mut self.repeated, other.repeated);
         add(&mut self.with_references, other.with_references);
+        add(&mut self.predicted_replays, other.predicted_replays);
         self.found_references.extend(other.found_references.iter().cloned());
         self.last_seen = self.last_seen.max(other.last_seen);
         self.unreachable_at = self.unreachable_at.max(other.unreachable_at);
@@ -160,6 +167,9 @@ impl Counts {
         for (code, count) in &other.refusals {
             add(self.refusals.entry(code.clone()).or_default(), *count);
         }
+        for (code, count) in &other.predicted_refusals {
+            add(self.predicted_refusals.entry(code.clone()).or_default(), *count);
+        }
         for (status, counts) in &other.statuses {
             if let Some(sum) = self.status_mut(*status) {
                 sum.add(counts);
@@ -167,8 +177,19 @@ impl Counts {
         }
     }
 
+    /// The replays that clients have received.
     pub(crate) fn replays(&self) -> u64 {
-        self.statuses.values().map(|status| status.replayed).fold(0, u64::saturating_add)
+        let all = self.statuses.values().map(|status| status.replayed).fold(0, u64::saturating_add);
+        all.saturating_sub(self.predicted_replays)
+    }
+
+    /// The errors that clients have received, by code.
+    pub(crate) fn sent_refusals(&self) -> impl Iterator<Item = (&str, u64)> {
+        let sent = self.refusals.iter().map(|(code, count)| {
+            let predicted = self.predicted_refusals.get(code).copied().unwrap_or(0);
+            (&**code, count.saturating_sub(predicted))
+        });
+        sent.filter(|(_, count)| *count > 0)
     }
 
     /// The statuses that have been replayed.

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 
 use super::counts::Counts;
 use super::site::Site;
-use crate::config::OperationSettings;
+use crate::config::{Mode, OperationSettings};
 use crate::problem::Code;
 
 /// Declines and validation errors. They are outcomes, which a retry is meant to get again.
@@ -60,6 +60,9 @@ pub(super) fn of(
     }
 
     let mut findings = Vec::new();
+    // Shadow mode gives every client the API's own response.
+    let is_shadow = has(|settings| settings.mode == Mode::Shadow);
+    let mood = if is_shadow { "predicted for enforcement: " } else { "" };
 
     let unprotected = counts.unprotected.saturating_sub(counts.turned_away);
     if unprotected > 0 && !has(requires_key) {
@@ -72,13 +75,13 @@ pub(super) fn of(
         findings.push(texts::REPEATED.finding(format!("{seen} ({})", counts.repeated)));
     }
     if let Some(refusals) = refusals(counts) {
-        findings.push(texts::REFUSED.finding(refusals));
+        findings.push(texts::REFUSED.finding(format!("{mood}{refusals}")));
     }
 
     // A request that resumes is expected to lose attempts. If it fails, its client is refused.
     if counts.unknown > 0 && !has(|settings| settings.resume.is_some()) {
         let seen = format!("{} of {} executions had no outcome", counts.unknown, counts.executions);
-        findings.push(texts::UNKNOWN_OUTCOME.finding(seen));
+        findings.push(texts::UNKNOWN_OUTCOME.finding(format!("{mood}{seen}")));
         if counts.lost_on_reuse > 0 {
             let seen = "a request was lost on a reused connection";
             findings
@@ -86,10 +89,10 @@ pub(super) fn of(
         }
     }
     if let Some(errors) = replayed_errors(counts) {
-        findings.push(texts::REPLAYED_ERROR.finding(format!("retries got {errors}")));
+        findings.push(texts::REPLAYED_ERROR.finding(format!("{mood}retries got {errors}")));
     }
     if let Some(headers) = needed_headers(counts, settings) {
-        findings.push(texts::INCOMPLETE_REPLAY.finding(format!("replays lacked {headers}")));
+        findings.push(texts::INCOMPLETE_REPLAY.finding(format!("{mood}replays lacked {headers}")));
     }
     if let Some(references) = settings.and_then(|it| unmatched_references(counts, it)) {
         let seen = format!("no request had {references} ({} checked)", counts.with_references);

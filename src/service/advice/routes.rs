@@ -2,8 +2,8 @@
 //!
 //! The metrics cannot serve for this: they give all unlisted routes one label, and under a first
 //! policy most routes are unlisted. Every write comes through here, so a request finds its row by a
-//! hash, without allocating. All other work is left to [`local`], which the
-//! statistics call every few seconds.
+//! hash, without allocating. Only a new route can cause more work, if the table is full. The rest
+//! is left to [`local`], which the statistics call every few seconds.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -19,7 +19,7 @@ use super::sharing::Routes;
 use super::site::{Site, SiteRef};
 use crate::config::SettingsDigest;
 
-/// Listed routes and unlisted ones each have this limit, because strangers can invent the latter.
+/// The limit of unlisted routes, which strangers can invent. The policy limits the listed ones.
 pub(super) const ROWS_MAX: usize = 256;
 
 /// A row has the counts of this period and of the one before, so they cover a day at most.
@@ -57,7 +57,7 @@ struct Periods {
 pub(super) struct Table {
     rows: HashMap<u64, Counter, RandomState>,
     listed_rows: usize,
-    /// Sums the routes for which there is no row.
+    /// Sums the routes that have lost their rows.
     others: Counter,
     period_began: Option<Timestamp>,
 }
@@ -131,16 +131,19 @@ impl Periods {
 }
 
 impl Table {
-    /// `None` if the site should get a new row.
     fn find(&self, site: SiteRef<'_>) -> Option<Counter> {
-        let own = self.rows.get(&self.rows.hasher().hash_one(site));
-        own.or_else(|| self.is_full(site.is_listed()).then_some(&self.others)).cloned()
+        self.rows.get(&self.rows.hasher().hash_one(site)).cloned()
     }
 
     pub(super) fn row(&mut self, site: SiteRef<'_>) -> Counter {
         if let Some(counter) = self.find(site) {
             return counter;
         }
+        // Every new route gets a row, because only its counts can show that it needs attention.
+        if !site.is_listed() && self.rows.len() - self.listed_rows >= ROWS_MAX {
+            self.evict();
+        }
+
         let row = Row { site: site.to_site(), is_listed: site.is_listed(), ..Row::default() };
         let counter = Counter(Arc::new(row));
         self.listed_rows += usize::from(site.is_listed());
@@ -148,9 +151,17 @@ impl Table {
         counter
     }
 
-    fn is_full(&self, is_listed: bool) -> bool {
-        let rows = if is_listed { self.listed_rows } else { self.rows.len() - self.listed_rows };
-        rows >= ROWS_MAX
+    /// Sums the lowest quarter of the unlisted routes with the others.
+    fn evict(&mut self) {
+        let unlisted = self.rows.iter().filter(|(_, counter)| !counter.0.is_listed);
+        let mut ranked = Vec::from_iter(unlisted.map(|(key, row)| (rank(row), *key)));
+        ranked.sort_unstable();
+        for (_, key) in ranked.into_iter().take(ROWS_MAX / 4) {
+            let Some(evicted) = self.rows.remove(&key) else { continue };
+            for periods in take(&mut *evicted.versions()) {
+                self.others.update_periods(periods.settings, |others| others.add(&periods));
+            }
+        }
     }
 
     fn counters(&self) -> impl Iterator<Item = &Counter> {
@@ -179,7 +190,7 @@ impl Table {
     }
 
     fn needs_upkeep(&self, now: Timestamp) -> bool {
-        self.period_began.is_none_or(|began| now.since(began) >= PERIOD) || self.is_full(false)
+        self.period_began.is_none_or(|began| now.since(began) >= PERIOD)
     }
 
     pub(super) fn upkeep(&mut self, now: Timestamp) {
@@ -194,19 +205,6 @@ impl Table {
             }
             self.rows.retain(|_, counter| !counter.versions().is_empty());
             self.listed_rows = self.rows.values().filter(|counter| counter.0.is_listed).count();
-        }
-
-        // Otherwise a scanner's paths would keep a real route from ever getting a row.
-        if self.is_full(false) {
-            let unlisted = self.rows.iter().filter(|(_, counter)| !counter.0.is_listed);
-            let mut ranked = Vec::from_iter(unlisted.map(|(key, row)| (rank(row), *key)));
-            ranked.sort_unstable();
-            for (_, key) in ranked.into_iter().take(ROWS_MAX / 4) {
-                let Some(evicted) = self.rows.remove(&key) else { continue };
-                for periods in take(&mut *evicted.versions()) {
-                    self.others.update_periods(periods.settings, |others| others.add(&periods));
-                }
-            }
         }
     }
 }

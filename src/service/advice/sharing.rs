@@ -13,6 +13,9 @@ use crate::config::SettingsDigest;
 /// The reports of all processes share 4 MiB, and one that does not fit is dropped as a whole.
 pub(super) const REPORT_BYTES_MAX: usize = 24 << 10;
 
+/// How many unlisted routes that need attention go before the listed routes that need none.
+const PROMOTED_MAX: usize = 32;
+
 /// Starts a name in a report. The rest is a site and its counts in JSON. A site has one for each
 /// version of its settings, which 0.10.0 adds up.
 const REPORTED: &str = "route:";
@@ -51,23 +54,18 @@ impl RouteCounts {
 
 /// The values to add to the process's report. Earlier releases ignore them.
 ///
-/// Strangers can invent unlisted routes without end. So listed routes are the first to get a place,
-/// then those that need attention, and then the busiest. The rest are summed.
+/// Routes that need attention are the first to get a place, then the listed ones, and then the
+/// busiest. The rest are summed. Strangers can invent unlisted routes without end, so only a few of
+/// those can displace a listed one.
 pub(super) fn to_values(routes: &Routes, has_symptom: impl Fn(&Site) -> bool) -> Values {
     let encode = |site: &Site, counts: &Counts| {
         format!("{REPORTED}{}", serde_json::to_string(&(site, counts)).unwrap_or_default())
     };
-    let mut ranked = Vec::from_iter(routes);
-    ranked.sort_by_cached_key(|(site, route)| {
-        let total = route.total();
-        let needs_attention = findings::has_any(site, &total) || has_symptom(site);
-        Reverse((route.is_listed, needs_attention, total.requests))
-    });
 
     let mut values = Values::new();
     let mut bytes = 0;
     let mut others = Counts::default();
-    for (site, route) in ranked {
+    for (site, route) in ranked(routes, has_symptom) {
         let names = Vec::from_iter(route.by_settings.values().map(|counts| encode(site, counts)));
         let needed: usize = names.iter().map(String::len).sum();
         if site.is_others() || bytes + needed > REPORT_BYTES_MAX {
@@ -81,6 +79,24 @@ pub(super) fn to_values(routes: &Routes, has_symptom: impl Fn(&Site) -> bool) ->
     // Even without requests, this row shows that the process counts them.
     values.insert(encode(&Site::default(), &others), 1);
     values
+}
+
+fn ranked(routes: &Routes, has_symptom: impl Fn(&Site) -> bool) -> Vec<(&Site, &RouteCounts)> {
+    let mut busiest =
+        Vec::from_iter(routes.iter().map(|(site, route)| (site, route, route.total())));
+    busiest.sort_by_key(|(_, _, total)| Reverse(total.requests));
+
+    let mut promoted = 0;
+    let mut ranked = Vec::new();
+    for (site, route, total) in busiest {
+        let needs_attention = findings::has_any(site, &total) || has_symptom(site);
+        let is_promoted = needs_attention && !route.is_listed && promoted < PROMOTED_MAX;
+        promoted += usize::from(is_promoted);
+        let rank = (route.is_listed || is_promoted, needs_attention, route.is_listed);
+        ranked.push((rank, site, route));
+    }
+    ranked.sort_by_key(|(rank, ..)| Reverse(*rank));
+    ranked.into_iter().map(|(_, site, route)| (site, route)).collect()
 }
 
 /// Adds the report of a process, and says whether its release counts by route.

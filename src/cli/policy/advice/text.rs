@@ -2,7 +2,7 @@
 //!
 //! A block has the route's counts and then its findings. Each finding says what happened, asks one
 //! question, names the setting that follows from the answer, and links to the manual. The manual
-//! and `--json` have the rest.
+//! and `--json` have the rest. Of the routes without a finding, only a few get a block.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,12 @@ use crate::telemetry::text::printable;
 
 /// How many routes have their findings in full. A scanner's paths would otherwise fill the screen.
 const EXPLAINED_ROUTES_MAX: usize = 20;
+
+/// How many more routes get one line, with the codes of their findings.
+const NAMED_ROUTES_MAX: usize = 30;
+
+/// How many routes without a finding have their counts. The report puts money routes first.
+const QUIET_ROUTES_MAX: usize = 10;
 
 /// One route, with all that the report has about it.
 pub(in crate::cli) struct Block<'a> {
@@ -47,27 +53,49 @@ pub(in crate::cli) fn blocks(list: &AdviceList) -> Vec<Block<'_>> {
 /// The whole report.
 pub(in crate::cli) fn report(list: &AdviceList) -> String {
     let blocks = blocks(list);
-    summary(list, &blocks) + &in_full(&blocks)
+    let summary = summary(list, &blocks);
+    let (quiet, flagged): (Vec<_>, Vec<_>) = blocks.into_iter().partition(Block::is_quiet);
+    summary + &in_full(&flagged) + &in_brief(&quiet)
 }
 
 /// The text of these blocks, each after an empty line.
 pub(in crate::cli) fn in_full(blocks: &[Block<'_>]) -> String {
-    let mut text = String::new();
-    let mut explained = 0;
-    for block in blocks {
-        text += &format!("\n{}", block.heading());
-        let codes = block.codes();
-        if codes.is_empty() {
-            continue;
-        }
+    let (explained, rest) = blocks.split_at(blocks.len().min(EXPLAINED_ROUTES_MAX));
+    let explained = explained.iter().map(|it| format!("\n{}{}", it.heading(), it.findings()));
+    let mut text = String::from_iter(explained);
+    if rest.is_empty() {
+        return text;
+    }
 
-        explained += 1;
-        text += &match explained {
-            ..=EXPLAINED_ROUTES_MAX => block.findings(),
-            _ => paragraph(&format!("Findings, which --json explains: {}", codes.join(", "))),
-        };
+    text += &format!("\n--json explains the findings of {}:\n", plural_more(rest.len()));
+    for block in rest.iter().take(NAMED_ROUTES_MAX) {
+        let line = format!("{} {}: {}", block.mark(), block.route, block.codes().join(", "));
+        text += &format!("{}\n", printable(&line));
+    }
+    if rest.len() > NAMED_ROUTES_MAX {
+        text += &format!("  and {}\n", plural_more(rest.len() - NAMED_ROUTES_MAX));
     }
     text
+}
+
+/// The counts of the first few of these blocks, which have no findings, and a sum of the others.
+fn in_brief(blocks: &[Block<'_>]) -> String {
+    let (shown, rest) = blocks.split_at(blocks.len().min(QUIET_ROUTES_MAX));
+    let mut text = String::from_iter(shown.iter().map(|block| format!("\n{}", block.heading())));
+    if !rest.is_empty() {
+        let views = rest.iter().filter_map(|block| block.counts);
+        let requests = views.map(|view| view.requests).fold(0, u64::saturating_add);
+        text += &format!(
+            "\nNothing needs attention in {} to {}. --json lists them.\n",
+            plural(requests, "request"),
+            plural_more(rest.len())
+        );
+    }
+    text
+}
+
+fn plural_more(routes: usize) -> String {
+    plural(routes as u64, "more route")
 }
 
 fn summary(list: &AdviceList, blocks: &[Block<'_>]) -> String {
@@ -114,10 +142,17 @@ impl Block<'_> {
         self.counts.is_none_or(|view| view.needs_attention)
     }
 
+    fn is_quiet(&self) -> bool {
+        !self.needs_attention() && self.codes().is_empty()
+    }
+
+    fn mark(&self) -> char {
+        if self.needs_attention() { '!' } else { ' ' }
+    }
+
     /// The route and its counts.
     fn heading(&self) -> String {
-        let mark = if self.needs_attention() { '!' } else { ' ' };
-        let mut heading = format!("{mark} {}", self.route);
+        let mut heading = format!("{} {}", self.mark(), self.route);
         let Some(view) = self.counts else { return format!("{}\n", printable(&heading)) };
 
         let notes =
@@ -152,10 +187,18 @@ fn counts(view: &RouteView) -> String {
     let counted = |counts: &BTreeMap<String, u64>| {
         Vec::from_iter(counts.iter().map(|(name, count)| format!("{name} ({count})")))
     };
+    let predicted_replays = view.predicted_replays;
+    let replayed = (predicted_replays > 0).then(|| plural(predicted_replays, "request"));
+    let (stored, left_out) = match view.shadow {
+        true => ("Enforcement would have stored", "Its replays would have lacked"),
+        false => ("Stored errors", "Left out of replays"),
+    };
     for (label, items) in [
         ("Refused", counted(&view.refusals)),
-        ("Stored errors", counted(&view.stored_errors)),
-        ("Left out of replays", view.omitted_headers.clone()),
+        ("Enforcement would have replayed", Vec::from_iter(replayed)),
+        ("Enforcement would have refused", counted(&view.predicted_refusals)),
+        (stored, counted(&view.stored_errors)),
+        (left_out, view.omitted_headers.clone()),
     ] {
         if !items.is_empty() {
             text += &format!(". {label}: {}", items.join(", "));

@@ -15,9 +15,7 @@ use crate::service::advice::site::SiteRef;
 use crate::service::advice::{Symptom, cookies, ledger, repeats, responses};
 use crate::service::details::Details;
 use crate::service::naming::key::brings_key;
-
-/// The statuses with which an API rejects a request for its caller or its path.
-const TURNED_AWAY: [u16; 4] = [401, 403, 404, 405];
+use crate::service::traffic::TURNED_AWAY;
 
 impl Advisor {
     /// Whether requests with this method are counted. Reads are frequent, and need no key.
@@ -102,6 +100,24 @@ impl Advisor {
         if is_first_without_cookie == Some(true) {
             ledger::announce(&self.policy, &(self.site(), Symptom::LostCookie { status }));
         }
+    }
+
+    /// In shadow mode, the API has received a request that enforcement would have replayed.
+    pub(crate) fn predicted_replay(&self, status: u16) {
+        self.replayed(status);
+        self.count(|counts| {
+            counts.executions += 1;
+            counts.predicted_replays += 1;
+        });
+    }
+
+    /// Likewise, for a request that enforcement would have refused.
+    pub(crate) fn predicted_refusal(&self, code: Code) {
+        self.failed(code);
+        self.count(|counts| {
+            counts.executions += 1;
+            *counts.predicted_refusals.entry(code.name().into()).or_default() += 1;
+        });
     }
 
     /// An attempt may have run, and has no response that could be stored.

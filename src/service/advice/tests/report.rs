@@ -98,6 +98,19 @@ fn listed_route_without_a_finding_outranks_strays_that_have_one() {
 }
 
 #[test]
+fn route_without_keys_is_shared_beside_hundreds_of_healthy_listed_ones() {
+    let paths = Vec::from_iter((0..300).map(|number| format!("/a-route-of-the-api/v{number}")));
+    let listed = paths.iter().map(|path| format!("[[operation]]\nmatch = 'POST {path}'\n"));
+    let policy = policy(&String::from_iter(listed));
+    let mut table = Table::default();
+    for path in &paths {
+        count_request(&mut table, &policy, path, path.ends_with("299"));
+    }
+    count_request(&mut table, &policy, "/unlisted", true);
+    assert_eq!(marked(&shared(&[&table]), &policy), ["/a-route-of-the-api/v299", "/unlisted"]);
+}
+
+#[test]
 fn outage_marks_a_route_until_any_process_has_served_it() {
     let policy = policy("");
     let [mut failing, mut working] = [(); 2].map(|()| Table::default());

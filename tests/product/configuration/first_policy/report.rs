@@ -184,6 +184,42 @@ fn traffic_that_fits_is_counted_and_needs_no_attention() {
 }
 
 #[test]
+fn shadow_mode_claims_no_replay_and_healthy_paths_hide_nothing() {
+    run(async {
+        let api = Upstream::start().await;
+        let shadow = first_policy("mode = 'shadow'\n");
+        let cluster = cluster_for(&api, &shadow).await;
+        let gateway = cluster.gateway(0);
+        let advice =
+            async || cluster.cli(&format!("policy advice --api {}", cluster.api(0))).await.unwrap();
+        let words = async || Vec::from_iter(advice().await.split_whitespace()).join(" ");
+
+        for number in 0..300 {
+            post(&cluster, &format!("/healthy/v{number}"), &format!("k{number}"), &[LIVE]).await;
+        }
+        write(gateway, "/keyless", &[LIVE]).await;
+        post(&cluster, "/v1/payments?status=404", "retried", &[LIVE]).await;
+        until("it is stored", async || words().await.contains("would have stored: 404")).await;
+        post(&cluster, "/v1/payments?status=404", "retried", &[LIVE]).await;
+
+        let counts = "2 executions, 0 replays. Enforcement would have replayed: 1 request";
+        until("the retry is counted", async || words().await.contains(counts)).await;
+        let printed = advice().await;
+        for text in [
+            "! POST /keyless (shadow)",
+            "predicted for enforcement: retries got a stored 404",
+            "more routes. --json lists them",
+        ] {
+            assert!(words().await.contains(text), "{text}\n{printed}");
+        }
+        assert!(printed.lines().count() < 80, "{printed}");
+
+        apply(&cluster, &with_admin(&first_policy(""))).await;
+        assert!(words().await.contains(counts));
+    });
+}
+
+#[test]
 fn retry_that_runs_again_under_a_new_credential_stands_out() {
     run(async {
         let api = Upstream::start().await;
