@@ -275,7 +275,9 @@ impl Code {
             Self::KeyInProgress => IN_PROGRESS,
             Self::OutcomeIndeterminate => {
                 "The request may or may not have been executed. It will not be executed again \
-                 until the key is resolved, or until it expires if the error has expires_in_ms."
+                 until the key is resolved, or until it expires if the error has expires_in_ms. \
+                 Retry later with the same key, but before any such expiry: a released request \
+                 runs only when its client sends it again."
             }
             Self::ResponseNotReplayable => {
                 "The request was executed, but its response was too large or too slow to store. \

@@ -14,6 +14,13 @@ const OTHER_CREDENTIAL: &str = "\nSend a retry with the same token or session co
     `other-credential` or `other-context`.\n**The request may then have run,** so look up its \
     result before you use a new key.\n";
 
+/// `retryable` is false for this error, but a released request runs only if its client returns.
+const INDETERMINATE: &str = "\nAfter `outcome-indeterminate`, keep the key, and send the same \
+    request again later, for example every\nfew minutes. Once the outcome is determined, that \
+    retry gets the result. If the first request had no\neffect, **only your retry runs it.** If \
+    the error has `expires_in_ms`, stop before that time has passed\nand look up the result, \
+    because a later retry would run in any case.\n";
+
 /// Routes that have the same terms.
 struct Group {
     routes: Vec<String>,
@@ -99,7 +106,11 @@ impl PublishedTerms {
         let mut rows = Vec::new();
         for (status, codes) in refusals {
             rows.extend(codes.into_iter().map(|problem| {
-                let again = if problem.retryable() { "yes" } else { "no" };
+                let again = match problem {
+                    Code::OutcomeIndeterminate => "later",
+                    _ if problem.retryable() => "yes",
+                    _ => "no",
+                };
                 let executed = problem.executed().as_str();
                 let (name, title) = (code(problem.name()), problem.title());
                 format!("| {status} | {name} | {title} | {again} | {executed} |\n")
@@ -110,7 +121,7 @@ impl PublishedTerms {
         format!(
             "\n## Errors\n\nThe API explains each code at `{PAGES}CODE`.\n\n\
              | Status | Code | Meaning | Send the same request again? | Did it run? |\n\
-             |---|---|---|---|---|\n{}",
+             |---|---|---|---|---|\n{}{INDETERMINATE}",
             rows.concat()
         )
     }

@@ -141,7 +141,7 @@ fn problem_schema() -> Value {
             "code": { "type": "string", "enum": codes },
             "retryable": {
                 "type": "boolean",
-                "description": "Whether the same request may be sent again with the same key.",
+                "description": "Whether to retry automatically, with the same key.",
             },
             "executed": {
                 "type": "string",

@@ -225,6 +225,8 @@ fn markdown_says_all_that_is_published() {
         "media type and `/id`.",
         "`409 outcome-indeterminate` until the API's operators",
         "its response includes `Idempotency-Status: ignored`",
+        "| `outcome-indeterminate` | Outcome indeterminate | later |",
+        "**only your retry runs it.**",
         "| 400 | `key-reused` |",
         "| 422 | `key-reused` |",
     ] {

@@ -196,8 +196,8 @@ fn unknown(operation: &OperationTerms) -> String {
              whether it took effect before you send it with a new key"
         ),
         _ => format!(
-            "a retry gets {blocked} until the API's operators have determined the outcome. Do not \
-             send it with a new key"
+            "a retry gets {blocked} until the API's operators have determined the outcome. Send \
+             it again later with the same key, and never with a new one"
         ),
     };
     format!("If a request is interrupted, {rule}.")
