@@ -39,6 +39,7 @@ const FILES: &[(&str, &str)] = embed![
     "main.js",
     "network.js",
     "next.js",
+    "operation-filter.js",
     "pages/advice.js",
     "pages/audit.js",
     "pages/cluster.js",

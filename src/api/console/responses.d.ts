@@ -85,6 +85,7 @@ type AuditAction = {
 type AuditEntry = AuditAction & {
   at: string;
   id: string;
+  key?: string | null;
 };
 
 type AuditOutcome = "succeeded" | "failed" | "unknown";
@@ -107,6 +108,17 @@ type BackupView = {
   lag_ms: number;
   location: string;
   stopped?: boolean;
+};
+
+type CauseGroup = {
+  actor: string;
+  cause?: string | null;
+  operation?: string | null;
+  requests: number;
+  route: string;
+  since: string;
+  until: string;
+  upstream_status?: number | null;
 };
 
 type CertificateView = {
@@ -341,6 +353,7 @@ type OperationStats = {
   lease_ms?: number | null;
   requests: Record<string, number>;
   shadow: Record<string, number>;
+  unprotected: number;
 };
 
 type OperationSummary = {
@@ -565,6 +578,8 @@ type RouteView = {
   name?: string | null;
   needs_attention: boolean;
   omitted_headers: Array<string>;
+  predicted_refusals?: Record<string, number>;
+  predicted_replays?: number;
   refusals: Record<string, number>;
   replays: number;
   requests: number;
@@ -652,6 +667,7 @@ type StepGroup = {
 
 type StepGroups = {
   actors?: Record<string, number>;
+  causes?: Array<CauseGroup>;
   groups: Array<StepGroup>;
   partial: boolean;
 };
@@ -701,6 +717,7 @@ type TrafficSample = {
   errors: Record<string, number>;
   executed: number;
   indeterminate: number;
+  indeterminate_complete: boolean;
   passed: number;
   replayed: number;
 };

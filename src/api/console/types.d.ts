@@ -24,6 +24,8 @@ interface PageContext {
   refresh(): void;
   /** False once the user has left the page. */
   isOpen(): boolean;
+  /** False while the latest refresh is overdue or has failed. */
+  isLive(): boolean;
 }
 
 /** Loads a page's data and returns the function that renders it. Called on every refresh. */

@@ -21,6 +21,7 @@ const COLUMNS = /** @type {const} */ ([
   "reason",
   "error",
   "details",
+  "key",
 ]);
 
 /**

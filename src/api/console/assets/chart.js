@@ -5,7 +5,11 @@ import { h } from "./dom.js";
 
 /**
  * @typedef {{label: string, tone: string, value: (sample: TrafficSample) => number | null}} Series
- * @typedef {{title: string, series: Series[], format: (value: number) => string}} Plot
+ * @typedef {object} Plot
+ * @property {string} title
+ * @property {Series[]} series
+ * @property {(value: number) => string} format
+ * @property {string} [missing] What the legend shows for a missing value.
  * @typedef {object} Timeline What the plots of a page share.
  * @property {{at: number, sample?: TrafficSample}[]} slots Every interval, even an empty one.
  * @property {number | null} cursor An index into `slots`.
@@ -26,7 +30,7 @@ export function slotsOf({ samples, interval_ms, now }, windowSeconds) {
 }
 
 /** @type {(timeline: Timeline, plot: Plot) => Element} */
-export function chart(timeline, { title, series, format }) {
+export function chart(timeline, { title, series, format, missing = "–" }) {
   const { slots, cursor } = timeline;
   const last = slots.length - 1;
   const values = series.map(({ value }) =>
@@ -36,7 +40,7 @@ export function chart(timeline, { title, series, format }) {
   const top = axisTop(Math.max(0, ...known));
   const readings = values
     .map((line) => line[cursor ?? last])
-    .map((it) => (it === null ? "–" : format(it)));
+    .map((it) => (it === null ? missing : format(it)));
   const time = `${clock(slots[cursor ?? last].at)} UTC`;
   const legend = series.map(({ label, tone }, i) =>
     h(`span.key.${tone}`, {}, label, h("strong", {}, readings[i])),

@@ -7,6 +7,9 @@ import { message, plural } from "./format.js";
 
 const CONCURRENCY = 4;
 
+/** Unlike `maxlength`, a pattern counts characters as the server does, and cuts no pasted text. */
+const REASON_RULE = { pattern: ".{1,500}", title: "Up to 500 characters" };
+
 /**
  * @typedef {Record<string, string>} Form
  * @typedef {[endpoint: string, body: object]} Change
@@ -64,20 +67,17 @@ export function confirm(action, records, refresh) {
     submit.toggleAttribute("disabled", false);
     patch(submit, label());
   });
-  const keys = records.map((it) =>
-    h("li", {}, code(it.key), h("span.muted", {}, ` ${it.tenant} · ${it.operation}`)),
-  );
   const dialog = openDialog(
     label(),
     h(
       "form.stack",
       { onsubmit, oninput },
-      h("ul.keys", { tabindex: 0, "aria-label": "Affected records" }, keys),
+      h("ul.keys", { tabindex: 0, "aria-label": "Affected records" }, records.map(affected)),
       action.content,
       preview,
       field(
         "Reason, recorded with your name",
-        input("reason", "", { required: true, maxlength: 500, autofocus: true }),
+        input("reason", "", { ...REASON_RULE, required: true, autofocus: true }),
       ),
       result,
       h(
@@ -89,6 +89,15 @@ export function confirm(action, records, refresh) {
     ),
   );
   dialog.addEventListener("close", () => closed.abort());
+}
+
+/** @param {AdminRecord} record An operator knows it by its references, such as an order number. */
+function affected({ key, references, tenant, operation }) {
+  const values = Object.entries(references ?? {}).map(([name, value]) => [
+    h("strong", { title: name }, value),
+    " ",
+  ]);
+  return h("li", {}, values, code(key), h("span.muted", {}, ` ${tenant} · ${operation}`));
 }
 
 /**

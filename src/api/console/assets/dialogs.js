@@ -116,6 +116,7 @@ async function complete(records) {
           "The remaining steps will not run. Close the journal in the application first, so " +
             "that a handler that is still running starts none.",
         ),
+      severalRoutes(records),
       unprovenSenders(records),
       h(
         "div.response-head",
@@ -143,6 +144,25 @@ async function complete(records) {
     ],
     preview: (record, form) => httpText(response(record, form)),
   };
+}
+
+/**
+ * A refund's client would misread the response of a payment.
+ * @param {AdminRecord[]} records
+ */
+function severalRoutes(records) {
+  const routes = [...Map.groupBy(records, (it) => it.operation)].map(([operation, { length }]) =>
+    h("li", {}, code(operation), h("span.muted", {}, ` ${plural(length, "record")}`)),
+  );
+  return (
+    routes.length > 1 &&
+    notice(
+      "warn",
+      h("strong", {}, `This one response goes to ${routes.length} routes. `),
+      "Unless their clients expect the same response, complete one route at a time.",
+      h("ul.keys", { tabindex: 0, "aria-label": "Routes" }, routes),
+    )
+  );
 }
 
 /** @param {AdminRecord[]} records */

@@ -11,6 +11,9 @@ const UNITS = [
   ["s", 1000],
 ];
 
+/** Stands for a number that could not be counted, which must not pass for zero. */
+export const UNKNOWN = "Unknown";
+
 const COMPACT = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
 
 /** @type {Record<string, string>} */

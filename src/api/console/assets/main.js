@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { badge, brand, icon, iconButton, notice, pageHeader } from "./components.js";
 import { find, h, patch } from "./dom.js";
-import { compact, message } from "./format.js";
+import { UNKNOWN, compact, message } from "./format.js";
 import { handleShortcut, showShortcuts } from "./keyboard.js";
 import { ADVICE_PATH, advicePage } from "./pages/advice.js";
 import { AUDIT_PATH, auditPage } from "./pages/audit.js";
@@ -18,6 +18,8 @@ import { SEARCH_PATH, searchBox, searchPage } from "./pages/search.js";
 import { requireCredentials, returnFromProvider, signInForm } from "./sign-in.js";
 
 const REFRESH_MS = 5000;
+/** A refresh that takes longer marks the page as stale, so a frozen node shows within 9 s. */
+const OVERDUE_MS = 4000;
 const THEME = "oncegate.theme";
 
 const PAGES = /** @type {const} */ ([
@@ -51,6 +53,8 @@ const isRefusal = (error) => api.hasStatus(error, 401) || api.hasStatus(error, 4
 /** @type {PageContext | null} The open page, if signed in. */
 let current = null;
 let queueLength = "";
+/** Whether the latest refresh was in time and has succeeded. It outlasts a change of the page. */
+let isLive = true;
 /** @type {string | null} The identity provider, if the policy has one. */
 let issuer = null;
 
@@ -70,6 +74,7 @@ function signOut(problem = "") {
 
 function showSignIn(problem = "") {
   [current, queueLength] = [null, ""];
+  isLive = true;
   document.querySelector("dialog")?.close();
   document.title = "Sign in · oncegate";
   /** @param {string} token */
@@ -90,11 +95,19 @@ function openPage(admin) {
   const page = pages.find((it) => it.path === path) ?? pages[0];
   const params = Object.fromEntries(new URLSearchParams(hash.slice(path.length)));
   /** @type {PageContext} */
-  const context = (current = { admin, params, redraw, refresh, isOpen: () => current === context });
+  const context = (current = {
+    admin,
+    params,
+    redraw,
+    refresh,
+    isOpen: () => current === context,
+    isLive: () => isLive,
+  });
   const load = page.open(context);
   /** @type {(() => Child) | undefined} */
   let render;
   let [problem, timer, latest] = ["", 0, 0];
+  let overdueTimer = 0;
 
   function redraw() {
     if (current !== context) return;
@@ -104,33 +117,46 @@ function openPage(admin) {
       !render && pageHeader(page.title, null),
       problem &&
         notice("bad", h("div.spread", {}, h("span", {}, h("strong", {}, title), problem), retry)),
+      render && !isLive && !problem && overdueNotice(),
       render
         ? render()
         : !problem && h("div.skeleton", { role: "progressbar", "aria-label": "Loading" }),
     ];
     patch(root, [
-      sidebar(context.admin, page.path, !problem),
+      sidebar(context.admin, page.path),
       h(
         "div.content",
         {},
         searchBox(page === SEARCH ? params.q : ""),
-        h("main.stack", { tabindex: -1, "data-key": hash }, content),
+        h(isLive ? "main.stack" : "main.stack.stale", { tabindex: -1, "data-key": hash }, content),
       ),
     ]);
+  }
+
+  function markStale() {
+    if (current !== context) return;
+    isLive = false;
+    redraw();
   }
 
   async function refresh() {
     clearTimeout(timer);
     if (current !== context || (document.hidden && render)) return;
     const round = ++latest;
+    overdueTimer ||= setTimeout(markStale, OVERDUE_MS);
     const [loaded, identified, stats] = await Promise.allSettled([
       load(),
       api.whoami(),
       context.admin.tenants ? null : api.stats(),
     ]);
     if (current !== context || round !== latest) return;
+    clearTimeout(overdueTimer);
+    overdueTimer = 0;
+
     if (identified.status === "fulfilled") {
-      if (!identified.value.tenants !== !context.admin.tenants) return openPage(identified.value);
+      // Nothing that was loaded for other tenants may stay, not even in a dialog.
+      if (JSON.stringify(identified.value.tenants) !== JSON.stringify(context.admin.tenants))
+        return openPage(identified.value);
       context.admin = identified.value;
     } else if (isRefusal(identified.reason)) {
       const hasExpired = api.hasStatus(identified.reason, 401);
@@ -139,12 +165,10 @@ function openPage(admin) {
       );
     }
     if (loaded.status === "fulfilled") render = loaded.value;
-    if (stats.status === "fulfilled") {
-      const queue = stats.value?.indeterminate;
-      queueLength = queue?.records ? compact(queue.records) + (queue.complete ? "" : "+") : "";
-    }
+    queueLength = stats.status === "fulfilled" ? lengthOf(stats.value?.indeterminate) : UNKNOWN;
     const failed = [loaded, identified, stats].find((it) => it.status === "rejected");
     problem = failed ? message(failed.reason) : "";
+    isLive = !failed;
     timer = setTimeout(refresh, REFRESH_MS);
     redraw();
   }
@@ -157,8 +181,18 @@ function openPage(admin) {
   refresh();
 }
 
-/** @type {(admin: AdminIdentity, path: string, isLive: boolean) => Element} */
-function sidebar(admin, path, isLive) {
+const overdueNotice = () =>
+  notice("warn", h("strong", {}, "The data below is stale. "), `Waiting for ${location.host}.`);
+
+/** @param {QueueSummary} [queue] Missing for an admin who is limited to tenants. */
+function lengthOf(queue) {
+  if (!queue) return "";
+  if (queue.records) return compact(queue.records) + (queue.complete ? "" : "+");
+  return queue.complete ? "" : UNKNOWN;
+}
+
+/** @type {(admin: AdminIdentity, path: string) => Element} */
+function sidebar(admin, path) {
   const links = pagesOf(admin).map((page, index) =>
     h(
       "a",

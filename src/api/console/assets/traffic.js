@@ -4,7 +4,14 @@ import { card, cells, code, table } from "./components.js";
 import { h } from "./dom.js";
 import { integer, percent, sum } from "./format.js";
 
-export const COUNT_COLUMNS = ["Executed", "Replayed", "Released", "Passed", "Errors"];
+export const COUNT_COLUMNS = [
+  "Executed",
+  "Replayed",
+  "Released",
+  "Passed",
+  "Unprotected",
+  "Errors",
+];
 
 /** @param {Record<string, number>} counts */
 const total = (counts) => sum(Object.values(counts));
@@ -14,17 +21,26 @@ export const requestCount = ({ requests = {}, errors = {} }) => total(requests) 
 
 /** @type {(stats: OperationStats) => Child[]} The values of `COUNT_COLUMNS`. */
 export function counts(stats) {
-  const { requests = {}, errors = {} } = stats;
-  const failed = total(errors);
+  const { requests = {}, errors = {}, unprotected = 0 } = stats;
+  // The server counts unprotected requests among those that passed.
+  const passed = Math.max(0, (requests.passed ?? 0) - unprotected);
+  /** @param {number | undefined} count */
+  const plain = (count) => (count ? integer(count) : h("span.muted", {}, 0));
+  /** @type {(tone: string, count: number) => Child} */
+  const withShare = (tone, count) =>
+    count ? h(`span.toned.${tone}`, {}, `${integer(count)} (${share(count, stats)})`) : plain(0);
   return [
-    ...["executed", "replayed", "released", "passed"].map((outcome) =>
-      requests[outcome] ? integer(requests[outcome]) : h("span.muted", {}, 0),
-    ),
-    failed
-      ? h("span.toned.bad", {}, `${integer(failed)} (${percent(failed, requestCount(stats))})`)
-      : h("span.muted", {}, 0),
+    ...[requests.executed, requests.replayed, requests.released, passed].map(plain),
+    withShare("warn", unprotected),
+    withShare("bad", total(errors)),
   ];
 }
+
+/**
+ * A slow request enters the two counts at different times, so the share needs a limit.
+ * @type {(count: number, stats: OperationStats) => string}
+ */
+export const share = (count, stats) => percent(count, Math.max(count, requestCount(stats)));
 
 /** @param {OperationStats} stats */
 export const errorCodes = ({ errors = {} }) =>

@@ -10,6 +10,10 @@ import { manualLink } from "./manual.js";
 export const ADVICE_PATH = "#/advice";
 
 const REPORT_SECTION = "docs/guides/advice.md#what-needs-attention";
+
+/** How many routes that need no attention are shown without a click. */
+const QUIET_ROUTES_MAX = 10;
+
 const COLUMNS = [
   "Route",
   "Requests",
@@ -52,10 +56,22 @@ function routesCard(routes) {
   const requests = plural(sum(routes.map((route) => route.requests)), "request");
   const flagged = routes.filter((route) => route.needs_attention).length;
   const attention = flagged ? `${integer(flagged)} need${flagged === 1 ? "s" : ""}` : "None needs";
+  // The server puts the routes that need attention first.
+  const shown = routes.slice(0, flagged + QUIET_ROUTES_MAX);
+  const rest = routes.slice(shown.length);
+  const quiet = plural(sum(rest.map((route) => route.requests)), "request");
+  const summary = `Nothing needs attention in ${quiet} to ${plural(rest.length, "more route")}`;
   return card(
     `${requests} to ${plural(routes.length, "route")}`,
     `${attention} attention`,
-    table("Requests by route", COLUMNS, routes.map(routeRow)),
+    table("Requests by route", COLUMNS, shown.map(routeRow)),
+    rest.length > 0 &&
+      h(
+        "details",
+        {},
+        h("summary", {}, summary),
+        table("Other routes", COLUMNS, rest.map(routeRow)),
+      ),
   );
 }
 
@@ -66,6 +82,9 @@ function routeRow(route) {
   /** @param {Record<string, number>} counts */
   const counted = (counts) =>
     listed(Object.entries(counts).map(([name, count]) => `${name} (${integer(count)})`));
+
+  /** @type {(count?: number) => Child} What shadow mode says that enforcement would have added. */
+  const predicted = (count = 0) => count > 0 && h("small.muted", {}, `${integer(count)} predicted`);
 
   const marks = [
     route.needs_attention && badge("warn", "attention"),
@@ -82,8 +101,11 @@ function routeRow(route) {
       // It rounds down, so that 100% means every request.
       route.requests ? `${Math.floor((100 * route.keyed) / route.requests)}%` : "–",
       integer(route.executions),
-      integer(route.replays),
-      counted(route.refusals),
+      [h("div", {}, integer(route.replays)), predicted(route.predicted_replays)],
+      [
+        h("div", {}, counted(route.refusals)),
+        predicted(sum(Object.values(route.predicted_refusals ?? {}))),
+      ],
       counted(route.stored_errors),
       listed(route.omitted_headers),
     ]),

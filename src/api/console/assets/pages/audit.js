@@ -154,9 +154,9 @@ function list(entries, next) {
 }
 
 /** @param {AuditEntry} entry */
-function subject({ record, log_id, tenant, operation }) {
+function subject({ record, key, log_id, tenant, operation }) {
   const scope = [tenant, operation].filter(Boolean).join(" · ");
-  const name = log_id && code(log_id);
+  const name = (key || log_id) && code(key || log_id);
   if (!record && !name) return scope || h("span.muted", {}, "Cluster");
   return [record ? recordLink(record, name || "Record") : name, h("small.muted", {}, scope)];
 }

@@ -15,15 +15,15 @@ import {
   table,
 } from "../components.js";
 import { h } from "../dom.js";
-import { bytes, integer, plural, utc } from "../format.js";
+import { UNKNOWN, bytes, integer, plural, utc } from "../format.js";
 import { leaderReason, linkHealth, linkTable, networkNotices, roundTripTable } from "../network.js";
 import { lostUpstreamNotice } from "../upstreams.js";
 
 /** Replicas are not polled at the same instant, so a smaller lag is normal under load. */
 const LAG_WARNING = 100;
 
-/** @type {() => PageLoader} */
-export const clusterPage = () => async () => {
+/** @type {(context: PageContext) => PageLoader} */
+export const clusterPage = (context) => async () => {
   const [cluster, stats] = await Promise.all([api.cluster(), api.stats()]);
   const source = cluster.node === null ? "this gateway" : `node ${cluster.node}`;
   return () => [
@@ -32,7 +32,7 @@ export const clusterPage = () => async () => {
       `${plural(cluster.nodes.length, "node")} and ${plural(cluster.shards.length, "shard")}, as seen from ${source}`,
     ),
     clusterNotices(cluster),
-    clusterMap(cluster),
+    clusterMap(cluster, context.isLive()),
     roundTripTable(cluster),
     linkTable(cluster),
     h("div.columns", {}, diskTable(cluster, stats), backupCard(cluster)),
@@ -169,8 +169,8 @@ function storageNotice(node) {
   );
 }
 
-/** @param {Cluster} cluster */
-export function clusterMap(cluster) {
+/** @type {(cluster: Cluster, isLive: boolean) => Element} */
+export function clusterMap(cluster, isLive) {
   const regions = [...Map.groupBy(cluster.nodes, (node) => node.region)].map(([region, nodes]) =>
     h(
       "div.region",
@@ -179,7 +179,7 @@ export function clusterMap(cluster) {
       h(
         "div.nodes",
         {},
-        nodes.map((node) => nodeCard(cluster, node)),
+        nodes.map((node) => nodeCard(cluster, node, isLive)),
       ),
     ),
   );
@@ -189,8 +189,8 @@ export function clusterMap(cluster) {
   return card("Cluster map", legend, h("div.regions", {}, regions));
 }
 
-/** @type {(cluster: Cluster, node: NodeView) => Element} */
-function nodeCard(cluster, node) {
+/** @type {(cluster: Cluster, node: NodeView, isLive: boolean) => Element} */
+function nodeCard(cluster, node, isLive) {
   const report = node.connected ? reportOf(cluster, node.id) : undefined;
   const lags = Object.values(report?.lag ?? {}).map(Number);
   const shards = cluster.shards
@@ -212,7 +212,7 @@ function nodeCard(cluster, node) {
       "div.spread",
       {},
       h("span", {}, h("strong", {}, `Node ${node.id} `), h("small.muted", {}, node.addr)),
-      badge(...nodeHealth(cluster, node)),
+      isLive ? badge(...nodeHealth(cluster, node)) : badge("neutral", UNKNOWN),
     ),
     h("div.shards", {}, shards),
     h(

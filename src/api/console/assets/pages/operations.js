@@ -18,7 +18,8 @@ import {
 } from "../components.js";
 import { h, withValues } from "../dom.js";
 import { duration, integer, plural, withQuery } from "../format.js";
-import { COUNT_COLUMNS, counts, errorCodes, requestCount } from "../traffic.js";
+import { routeOf } from "../operation-filter.js";
+import { COUNT_COLUMNS, counts, errorCodes, requestCount, share } from "../traffic.js";
 
 const PATH = "#/operations";
 const ROWS_AT_FIRST = 25;
@@ -35,6 +36,7 @@ const MORE_ROWS = 100;
 const UNMEASURED = {
   requests: {},
   errors: {},
+  unprotected: 0,
   shadow: {},
   execution_p99_ms: null,
   held_p99_ms: null,
@@ -117,7 +119,8 @@ function busiestFirst(operations, stats) {
 
 /** @type {(row: Row, query: string) => boolean} */
 function isMatch({ name, operation, stats }, query) {
-  const terms = operation ? [route(operation), modeName(operation)] : [];
+  const terms = operation ? [routeOf(operation), modeName(operation)] : [];
+  if (stats?.unprotected) terms.push("unprotected");
   const text = [title(name), ...terms, ...Object.keys(stats?.errors ?? {})].join(" ").toLowerCase();
   return query.split(" ").every((word) => text.includes(word.toLowerCase()));
 }
@@ -147,7 +150,7 @@ function tableRow({ name, operation, stats }) {
   const status = h(
     "div.row",
     {},
-    operation && modeBadge(operation),
+    operation && modeBadge(operation, stats),
     operation?.terms.header.required && badge("neutral", "Key required"),
     hasWarning && badge("warn", "Check timeouts"),
     stats && errorCodes(stats),
@@ -161,14 +164,15 @@ const title = (name) => name || "Unlisted routes";
 /** @param {OperationSummary} operation */
 const modeName = ({ mode }) => (mode === "shadow" ? "Shadow mode" : "Enforced");
 
-/** @param {OperationSummary} it */
-const modeBadge = (it) => badge(it.mode === "shadow" ? "accent" : "good", modeName(it));
+/** @type {(operation: OperationSummary, stats: OperationStats | null) => Element} */
+function modeBadge(operation, stats) {
+  if (operation.mode === "shadow") return badge("accent", modeName(operation));
+  if (!stats?.unprotected) return badge("good", modeName(operation));
+  return badge("warn", `${share(stats.unprotected, stats)} unprotected`);
+}
 
 /** @type {(it: OperationSummary) => Child} The route, unless it is also the name. */
-const otherRoute = (it) => it.name !== route(it) && route(it);
-
-/** @param {OperationSummary} operation */
-const route = ({ terms }) => (terms.path ? `${terms.method} ${terms.path}` : "");
+const otherRoute = (it) => it.name !== routeOf(it) && routeOf(it);
 
 /** @type {(operation: OperationSummary, stats: OperationStats | null) => Element} */
 function operationCard(operation, stats) {
@@ -177,11 +181,12 @@ function operationCard(operation, stats) {
   const badges = [
     operation.reconciled && badge("neutral", "Reconciler"),
     operation.second_approval && badge("neutral", "Second approval"),
-    modeBadge(operation),
+    modeBadge(operation, stats),
   ];
   return card(
     [title(name), " ", h("code.muted", {}, otherRoute(operation))],
     badges,
+    stats && unprotectedNotice(stats),
     stats && timeoutWarnings(operation, stats),
     facts({
       [header.required ? "Key (required)" : "Key (optional)"]: (
@@ -203,6 +208,20 @@ function operationCard(operation, stats) {
     }),
     mode === "shadow" && stats && shadowResults(stats.shadow),
     h("details", {}, h("summary", {}, "All terms"), block(JSON.stringify(terms, null, 2))),
+  );
+}
+
+/** @param {OperationStats} stats */
+function unprotectedNotice({ unprotected }) {
+  return (
+    unprotected > 0 &&
+    notice(
+      "warn",
+      `In the last minute, ${plural(unprotected, "request")} ran without a usable key, so a retry `,
+      "would run again. Once all of your clients send keys, set ",
+      code("required = true"),
+      ".",
+    )
   );
 }
 

@@ -4,7 +4,7 @@ import * as api from "../api.js";
 import { chart, slotsOf } from "../chart.js";
 import { breakdown, card, coverage, pageHeader } from "../components.js";
 import { h } from "../dom.js";
-import { compact, duration, integer, percent, sum } from "../format.js";
+import { UNKNOWN, compact, duration, integer, percent, sum } from "../format.js";
 import { groupsCard } from "../steps.js";
 import { trafficCard } from "../traffic.js";
 import { authEndpointNotice, upstreamsCard } from "../upstreams.js";
@@ -56,7 +56,7 @@ export function overviewPage(context) {
       h(
         "div.tiles",
         {},
-        healthTile(cluster),
+        context.isLive() ? healthTile(cluster) : tile("Cluster", UNKNOWN, "The data is stale"),
         trafficTiles(stats, seconds),
         unfinishedTile(stats, counts),
       ),
@@ -68,7 +68,7 @@ export function overviewPage(context) {
       ),
       trafficCard(stats, OPERATIONS_SHOWN),
       upstreamsCard(stats),
-      clusterMap(cluster),
+      clusterMap(cluster, context.isLive()),
       errorsByCode(stats),
     ];
   };
@@ -115,7 +115,7 @@ function trafficTiles({ samples }, seconds) {
 /** @type {(stats: Stats, counts: StepGroups | null) => Element} */
 function unfinishedTile({ indeterminate: { records } }, counts) {
   if (!counts?.actors) {
-    const known = records ? `${integer(records)}+` : "Unknown";
+    const known = records ? `${integer(records)}+` : UNKNOWN;
     return tile("Unfinished", known, "Some shards did not respond");
   }
   const total = sum(Object.values(counts.actors));
@@ -131,8 +131,13 @@ function unfinishedTile({ indeterminate: { records } }, counts) {
 }
 
 /** @type {(stats: Stats) => import("../chart.js").Plot[]} */
-function plots({ interval_ms }) {
+function plots({ interval_ms, indeterminate, samples }) {
   const seconds = interval_ms / 1000;
+  // The latest sample may be from before the outage.
+  const outdated = indeterminate.complete ? null : samples.at(-1);
+  /** @param {TrafficSample} sample */
+  const queued = (sample) =>
+    sample.indeterminate_complete && sample !== outdated ? sample.indeterminate : null;
   return [
     {
       title: "Requests per second",
@@ -155,7 +160,8 @@ function plots({ interval_ms }) {
     {
       title: "Unfinished",
       format: compact,
-      series: [{ label: "Requests", tone: "warn", value: (it) => it.indeterminate }],
+      missing: UNKNOWN,
+      series: [{ label: "Requests", tone: "warn", value: queued }],
     },
   ];
 }

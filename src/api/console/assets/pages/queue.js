@@ -17,8 +17,9 @@ import {
 } from "../components.js";
 import { actionButtons } from "../dialogs.js";
 import { h, withValues } from "../dom.js";
-import { CAUSES, cause, plural, withQuery } from "../format.js";
+import { CAUSES, cause, integer, plural, sum, withQuery } from "../format.js";
 import { ACTORS, nextSummary } from "../next.js";
+import { operationField, operationReader, operationSuggestions } from "../operation-filter.js";
 import { lookupSummary, mayBePending, recordLink } from "../record-state.js";
 import { groupsCard, progressSummary } from "../steps.js";
 import { pacedReader } from "./audit.js";
@@ -56,13 +57,15 @@ export function queuePage(context) {
   };
   /** @type {Reader} */
   const paced = pacedReader();
+  const readOperations = operationReader();
   return async () => {
-    const { items: records, next } = await loadPage(params);
+    const [page, operations] = await Promise.all([loadPage(params), readOperations()]);
+    const { items: records, next } = page;
     const groups = await loadGroups(paced, params, records, next);
     return () => {
       const chosen = records.filter((it) => selected.has(identity(it)));
       const title =
-        plural(records.length, "record") + (next || params.after ? " on this page" : "");
+        next || params.after ? pageTitle(records, groups) : plural(records.length, "record");
       const columns = [
         h("div.pick", {}, checkbox("Select all", records), "Key"),
         "Next",
@@ -83,14 +86,14 @@ export function queuePage(context) {
           "Unfinished requests",
           "These requests may or may not have executed. Each one says who acts on it next.",
         ),
-        filters(params),
+        filters(params, operations),
         groupsCard(context, groups),
         h(
           "div.queue",
           {},
           rows.length
             ? card(title, actions, table("Records", columns, rows))
-            : h("div.card", {}, nothingFound(params, next)),
+            : h("div.card", {}, nothingFound(params, next, operations)),
         ),
         pager(PATH, params, next),
       ];
@@ -114,27 +117,38 @@ function loadPage(params) {
  * @param {string} next
  */
 function loadGroups(paced, params, records, next) {
-  if (!next && !records.some((it) => it.progress)) return null;
+  if (!next && !params.after && !records.some((it) => it.progress)) return null;
   return paced(() => api.stepGroups({ ...params, after: "" })).catch(() => null);
 }
 
-/** @type {(params: Record<string, string>, next: string) => Element} */
-function nothingFound(params, next) {
+/** @type {(records: AdminRecord[], counts: StepGroups | null) => string} */
+function pageTitle({ length }, counts) {
+  if (!counts?.actors) return `${plural(length, "record")} on this page`;
+  // The count is paced, so it may be older than the page.
+  const total = Math.max(length, sum(Object.values(counts.actors)));
+  return `${integer(length)} of ${counts.partial ? "at least " : ""}${plural(total, "record")}`;
+}
+
+/**
+ * @param {Record<string, string>} params
+ * @param {string} next
+ * @param {OperationSummary[]} operations
+ */
+function nothingFound(params, next, operations) {
   if (Object.keys(params).length === 0)
     return empty(
       "check",
       "Nothing to resolve",
       "A record appears here when a step fails, a response is lost or a lease expires.",
     );
-  return empty(
-    "search",
-    "No matching records",
+  return empty("search", "No matching records", [
     next ? "The next page may have some." : "Change or clear the filters.",
-  );
+    operationSuggestions(PATH, params, operations),
+  ]);
 }
 
-/** @param {Record<string, string>} params */
-function filters(params) {
+/** @type {(params: Record<string, string>, operations: OperationSummary[]) => Element} */
+function filters(params, operations) {
   return h(
     "form.filters",
     {
@@ -145,7 +159,7 @@ function filters(params) {
       "Tenant",
       input("tenant", params.tenant, { placeholder: "Any", "aria-keyshortcuts": "f" }),
     ),
-    field("Operation", input("operation", params.operation, { placeholder: "Any" })),
+    operationField(params, operations),
     field("Request ID", input("request_id", params.request_id, { placeholder: "Any" })),
     params.step && field("Step", input("step", params.step)),
     field("Acts next", select("next", params.next, ACTORS)),

@@ -19,6 +19,7 @@ import {
 } from "../components.js";
 import { h, withValues } from "../dom.js";
 import { cause, message, plural, utc, withQuery } from "../format.js";
+import { operationField, operationReader, operationSuggestions } from "../operation-filter.js";
 import { lookupSummary, recordLink, stateOf } from "../record-state.js";
 
 export const SEARCH_PATH = "#/search";
@@ -113,7 +114,10 @@ export function searchPage({ admin, params, redraw, isOpen }) {
   };
   if (!params.q) return async () => () => [pageHeader("Search", null), h("div.card", {}, prompt())];
   advance();
-  return async () => () => [
+  /** @type {OperationSummary[]} */
+  let operations = [];
+  const readOperations = operationReader();
+  const render = () => [
     pageHeader(
       ["Results for ", code(params.q)],
       [
@@ -123,18 +127,22 @@ export function searchPage({ admin, params, redraw, isOpen }) {
       ],
       h("button", { onclick: () => openResults(params) }, "Search again"),
     ),
-    filters(params),
+    filters(params, operations),
     progress(search, params, controls),
-    results(search, params),
+    results(search, params, operations),
     pager(SEARCH_PATH, params, search.records.length >= PAGE_SIZE ? search.next : ""),
   ];
+  return async () => {
+    operations = await readOperations();
+    return render;
+  };
 }
 
 const prompt = () =>
   empty("search", "Find any request", "Enter an order number or another ID in the box above.");
 
-/** @param {Record<string, string>} params */
-function filters(params) {
+/** @type {(params: Record<string, string>, operations: OperationSummary[]) => Element} */
+function filters(params, operations) {
   const { q } = params;
   return h(
     "form.filters",
@@ -143,7 +151,7 @@ function filters(params) {
       "Tenant",
       input("tenant", params.tenant, { placeholder: "Any", "aria-keyshortcuts": "f" }),
     ),
-    field("Operation", input("operation", params.operation, { placeholder: "Any" })),
+    operationField(params, operations),
     field("State", select("state", params.state, STATE_FILTER)),
     h("button", {}, "Filter"),
   );
@@ -180,14 +188,21 @@ function progress({ records, status, problem, hasAllKeys }, params, controls) {
   );
 }
 
-/** @type {(search: Search, params: Record<string, string>) => Child} */
-function results({ records, status }, { q, after }) {
+/**
+ * @param {Search} search
+ * @param {Record<string, string>} params
+ * @param {OperationSummary[]} operations
+ */
+function results({ records, status }, params, operations) {
+  const { q, after } = params;
   const columns = ["Match", ...SUMMARY_COLUMNS, "Key"];
   const rows = records.map((it) => row(it, q));
   if (rows.length > 0) return card("Records", null, table("Records", columns, rows));
-  const advice =
-    "This does not prove that nothing was executed. Records expire, a request without a key " +
-    "leaves none, and only the fields in an operation's references can be found.";
+  const advice = [
+    "This does not prove that nothing was executed. Records expire, a request without a key ",
+    "leaves none, and only an operation's references and route parameters can be found.",
+    operationSuggestions(SEARCH_PATH, params, operations),
+  ];
   return status === "finished" && !after && h("div.card", {}, empty("search", "No match", advice));
 }
 
@@ -242,7 +257,8 @@ function matchOf(record, text) {
       [`Trace ID of attempt ${it.attempt}`, it.trace_id],
     ]),
   ];
-  return fields.find(([, value]) => value?.toLowerCase() === text.toLowerCase()) ?? ["", text];
+  const wanted = text.trim().toLowerCase();
+  return fields.find(([, value]) => value?.trim().toLowerCase() === wanted) ?? ["", text];
 }
 
 /** @type {(record: AdminRecord) => Child} */
