@@ -8,6 +8,7 @@ pub(crate) mod fingerprint_rules;
 pub(crate) mod incident;
 pub(crate) mod keys;
 pub(crate) mod natural_keys;
+mod on_call;
 pub(crate) mod order_search;
 pub(crate) mod quota;
 pub(crate) mod reconciler;

@@ -1,15 +1,9 @@
 // An auditor reads the decision of search.cjs, and a user of another tenant sees none of it.
 
 const assert = require("node:assert/strict");
-const { readFile } = require("node:fs/promises");
-const { capture, check, click, follow, run, search, see } = require("./browser.cjs");
+const { capture, check, click, download, follow, run, search, see } = require("./browser.cjs");
 
 const REASON = '=1+1 <img src=x> "settled";=2';
-
-async function download(page, button) {
-  const [file] = await Promise.all([page.waitForEvent("download"), click(page, button)]);
-  return readFile(await file.path(), "utf8");
-}
 
 run(async (signIn, [provider, address]) => {
   const page = await signIn(address, { provider, user: "eve", groups: ["auditors"] }, "#/cluster");

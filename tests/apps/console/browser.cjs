@@ -2,6 +2,7 @@
 // origins fail it.
 
 const assert = require("node:assert/strict");
+const { readFile } = require("node:fs/promises");
 const axe = require("axe-core");
 const { chromium } = require("playwright-core");
 
@@ -23,17 +24,20 @@ exports.run = async (scenario) => {
   let page;
   /**
    * Opens the console in a new browser profile, and returns the page. `credential` is an admin
-   * token, or `{ provider, user, groups }` for the provider in tests/apps/oidc.
+   * token, or `{ provider, user, groups }` for the provider in tests/apps/oidc. `address` starts
+   * with https:// if it has TLS, whose certificate the test has signed itself.
    */
   async function signIn(address, credential, hash = "") {
-    const hosts = [address, credential.provider];
-    page = await browser.newPage({ reducedMotion: "reduce" });
+    const hasTls = address.startsWith("https://");
+    const origin = hasTls ? address : `http://${address}`;
+    const hosts = [new URL(origin).host, credential.provider];
+    page = await browser.newPage({ reducedMotion: "reduce", ignoreHTTPSErrors: hasTls });
     page.setDefaultTimeout(60_000);
     page.on("pageerror", (error) => faults.push(error.stack));
     page.on("console", (it) => /Content Security Policy/.test(it.text()) && faults.push(it.text()));
     page.on("request", (it) => hosts.includes(new URL(it.url()).host) || faults.push(it.url()));
     page.on("requestfailed", (it) => failed.push(`${it.url()}: ${it.failure()?.errorText}`));
-    await page.goto(`http://${address}/console${hash}`);
+    await page.goto(`${origin}/console${hash}`);
     if (credential.provider) await exports.logIn(page, credential);
     else {
       await page.getByLabel("Admin token").fill(credential);
@@ -55,6 +59,12 @@ exports.run = async (scenario) => {
 exports.see = (scope, text) => scope.getByText(text).first().waitFor();
 exports.click = (page, name) => page.getByRole("button", { name }).click();
 exports.follow = (page, name) => page.getByRole("link", { name }).first().click();
+
+/** Clicks a button that saves a file, and returns the file's text. */
+exports.download = async (page, button) => {
+  const [file] = await Promise.all([page.waitForEvent("download"), exports.click(page, button)]);
+  return readFile(await file.path(), "utf8");
+};
 
 /** Uses the search box by keyboard. */
 exports.search = async (page, text) => {

@@ -1,23 +1,8 @@
-// Signs in through the identity provider. A load balancer sends each request to the next node.
+// Signs in through the identity provider over TLS: first at a gateway's own API, and then through a
+// proxy that ends TLS, changes the Host header and sends each request to the next node.
 
 const assert = require("node:assert/strict");
-const { once } = require("node:events");
-const http = require("node:http");
 const { capture, click, follow, logIn, run, see } = require("./browser.cjs");
-
-async function balance(nodes) {
-  let turn = 0;
-  const server = http.createServer((request, response) => {
-    const { method, headers, url } = request;
-    const target = `http://${nodes[turn++ % nodes.length]}${url}`;
-    const forwarded = http.request(target, { method, headers, agent: false }, (reply) =>
-      reply.pipe(response.writeHead(reply.statusCode, reply.headers)),
-    );
-    request.pipe(forwarded.on("error", () => response.destroy()));
-  });
-  await once(server.listen(0, "127.0.0.1").unref(), "listening");
-  return `127.0.0.1:${server.address().port}`;
-}
 
 /** Replaces the page's token with one that has expired, and reloads its data. */
 async function expire(page, provider, isRenewable) {
@@ -33,10 +18,11 @@ async function expire(page, provider, isRenewable) {
   return token;
 }
 
-run(async (signIn, [provider, ...nodes]) => {
-  const address = await balance(nodes);
+run(async (signIn, [provider, gateway, proxy]) => {
+  const address = `https://${proxy}`;
 
-  const viewer = await signIn(address, { provider, user: "eve", groups: ["platform", "team-a"] });
+  const eve = { provider, user: "eve", groups: ["platform", "team-a"] };
+  const viewer = await signIn(`https://${gateway}`, eve);
   await see(viewer, "Requests per second");
   await follow(viewer, "Unfinished");
   await follow(viewer, "key-of-b");
@@ -47,7 +33,7 @@ run(async (signIn, [provider, ...nodes]) => {
   const ann = { provider, user: "ann", groups: ["other", "team-a"] };
   const page = await signIn(address, ann, foreign);
   await see(page.getByRole("alert"), "limited to other tenants");
-  assert.equal(page.url(), `http://${address}/console${foreign}`);
+  assert.equal(page.url(), `${address}/console${foreign}`);
   const links = await page.getByRole("navigation").getByRole("link").allInnerTexts();
   assert.deepEqual(links, ["Unfinished", "Records", "Operations", "Audit log"]);
   await follow(page, "Operations");
@@ -82,7 +68,7 @@ run(async (signIn, [provider, ...nodes]) => {
 
   await click(page, "Sign in with SSO");
   await page.getByLabel("User").waitFor();
-  await page.goto(`http://${address}/console?code=planted&state=planted`);
+  await page.goto(`${address}/console?code=planted&state=planted`);
   await see(page.getByRole("alert"), "was not started in this tab");
   await page.getByLabel("Admin token").fill("ops");
   await page.keyboard.press("Enter");

@@ -65,7 +65,7 @@ import(require.resolve("oidc-provider")).then(({ Provider }) => {
   });
   // The consoles' addresses are chosen after the provider starts.
   provider.Client.prototype.redirectUriAllowed = (uri) =>
-    /^http:\/\/127[.\d]+:\d+\/console$/.test(uri);
+    /^https?:\/\/127[.\d]+:\d+\/console$/.test(uri);
   const serve = provider.callback();
   const { hostname, port } = new URL(issuer);
   createServer((request, response) => {

@@ -1,5 +1,6 @@
 //! Acts as an administrator, in a browser or through the admin API.
 
+use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::process::Command;
 
@@ -20,6 +21,12 @@ impl Scenario {
         command.env("NODE_PATH", tools::node("console"));
         command.env("CHROMIUM", tools::program("chromium"));
         Self(command)
+    }
+
+    /// Sets a variable in the scenario's environment.
+    pub(crate) fn with(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
+        self.0.env(name, value);
+        self
     }
 
     /// Runs the scenario with these addresses as its arguments, and asserts that it passes.
