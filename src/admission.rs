@@ -1,11 +1,13 @@
 //! Decides which requests this process can afford, and refuses whoever causes a shortage.
 //!
-//! A protected request meets these resources in order. The first six are checked before its key is
-//! read, and none refuses a request that has begun to run.
+//! A protected request meets these resources in order. The first eight are checked before its key
+//! is read, and none refuses a request that has begun to run.
 //!
 //! | Resource | Short when | Result | Where |
 //! |---|---|---|---|
 //! | Connections | A listener has its maximum | Waits | `net::listener` |
+//! | The processor, for TLS | A handshake finds no turn | Closed | `net::listener` |
+//! | Memory for HTTP/2 heads | Too many are unfinished | Closed | `net::listener` |
 //! | The tenant's rate | It exceeds `rate_limit` | 429 | `service::rate_limit` |
 //! | The process's memory | It is measured near its limit | 503 | `headroom` |
 //! | Body memory | A holder has its share of `memory.bodies` | 503 | `budget` |

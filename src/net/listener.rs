@@ -23,8 +23,8 @@ use http::header::{CONNECTION, CONTENT_LENGTH, ORIGIN};
 use http::request::Parts;
 use http::{Extensions, Request, Version};
 use hyper::body::Incoming;
-use rustls::ServerConfig;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{self, Sleep};
 
@@ -37,7 +37,8 @@ use accept::{Accepted, accept, backlog, is_client_error};
 use body_timeout::TimeoutBody;
 pub(crate) use body_timeout::{BodyFault, StreamTimeout};
 use detect::HttpVersion;
-use handshake::{Connection, negotiate};
+use handshake::{Connection, Tls, negotiate};
+use handshake_queue::HandshakeQueue;
 use linger::LingerBody;
 pub(crate) use local_response::HeaderProbe;
 pub(crate) use pinned::{GLOBAL_QUEUE_INTERVAL, PinnedThreads};
@@ -53,6 +54,7 @@ mod body_timeout;
 mod detect;
 mod framing;
 mod handshake;
+mod handshake_queue;
 mod http1;
 mod http1_io;
 mod http2;
@@ -69,6 +71,7 @@ mod target_escape;
 #[cfg(test)]
 mod tests;
 mod tunnel;
+mod unread;
 pub mod validate;
 mod write_timeout;
 
@@ -183,12 +186,16 @@ pub(crate) async fn serve_routes(
     write_timeout::limit_unsent_bytes(&listener);
     let mut slots = Slots::new(connections_max);
     let mut connections = JoinSet::new();
+    let queue = HandshakeQueue::new(Handle::current().metrics().num_workers(), connections_max);
     if rules.proxy {
         slots.publish_usage();
     }
+    if rules.proxy && tls.is_some() {
+        queue.publish_usage();
+    }
     let start = |connections: &mut JoinSet<()>, accepted: Accepted, stop: Stop| {
         let runtime = accepted.placement.runtime().clone();
-        let tls = tls.as_ref().map(ServerTls::config);
+        let tls = tls.as_ref().map(|tls| Tls { config: tls.config(), queue: Arc::clone(&queue) });
         connections.spawn_on(connection(accepted, tls, router.clone(), stop, rules), &runtime);
     };
 
@@ -233,7 +240,7 @@ async fn stopped(stop: &mut Stop) {
 /// Negotiates the protocol and serves one connection.
 async fn connection(
     accepted: Accepted,
-    tls: Option<Arc<ServerConfig>>,
+    tls: Option<Tls>,
     router: Routes,
     mut stop: Stop,
     rules: Rules,

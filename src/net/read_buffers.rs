@@ -43,6 +43,11 @@ pub(crate) fn fit_to(limit: u64) {
     LIMIT.store(limit, Ordering::Relaxed);
 }
 
+/// The memory limit, up to the size from which buffers no longer grow with it.
+pub(crate) fn planned_limit() -> u64 {
+    small_limit().unwrap_or(LARGE_BUFFERS_FROM)
+}
+
 fn small_limit() -> Option<u64> {
     Some(LIMIT.load(Ordering::Relaxed)).filter(|limit| *limit < LARGE_BUFFERS_FROM)
 }

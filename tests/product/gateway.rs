@@ -15,6 +15,7 @@ pub(crate) mod routes;
 pub(crate) mod services;
 pub(crate) mod shadow;
 mod shares;
+mod slow_clients;
 pub(crate) mod stored_errors;
 pub(crate) mod streams;
 mod surrogates;

@@ -1,16 +1,19 @@
 //! Connection setup: the TLS handshake, if configured, then HTTP version detection.
 
+use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
+use rustls::server::Acceptor;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 
 use super::detect::{self, HttpVersion, PrefixedStream};
+use super::handshake_queue::HandshakeQueue;
 use super::write_timeout::{WriteTimeout, with_write_timeout};
 use super::{Client, ClientTimeouts};
 use crate::net::tls::{HTTP_2, Socket, names};
@@ -20,6 +23,15 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The TLS handshake record type (RFC 8446, 5.1). No HTTP request starts with this byte.
 const HANDSHAKE: u8 = 22;
+
+/// The record type with which a client may announce that it gives up.
+const ALERT: u8 = 21;
+
+/// What a listener's connections need for TLS.
+pub(super) struct Tls {
+    pub(super) config: Arc<ServerConfig>,
+    pub(super) queue: Arc<HandshakeQueue>,
+}
 
 /// The transport stack below HTTP.
 pub(super) type Stream = PrefixedStream<Socket<WriteTimeout<TcpStream>>>;
@@ -39,7 +51,7 @@ pub(super) struct Connection {
 pub(super) async fn negotiate(
     stream: TcpStream,
     address: SocketAddr,
-    tls: Option<Arc<ServerConfig>>,
+    tls: Option<Tls>,
     timeouts: ClientTimeouts,
 ) -> io::Result<Connection> {
     let socket = match tls {
@@ -71,7 +83,7 @@ pub(super) async fn negotiate(
 /// Performs the TLS handshake, or returns a plaintext socket if the client does not start one.
 async fn tls_handshake(
     stream: TcpStream,
-    config: Arc<ServerConfig>,
+    tls: Tls,
     timeouts: ClientTimeouts,
 ) -> io::Result<Socket<WriteTimeout<TcpStream>>> {
     let mut first = [0];
@@ -82,8 +94,24 @@ async fn tls_handshake(
     if first != [HANDSHAKE] {
         return Ok(Socket::Clear(stream));
     }
-    let stream = TlsAcceptor::from(config).accept(stream).await?;
-    Ok(Socket::Tls(Box::new(stream.into())))
+
+    // Reading the hello takes no cryptography, and a client that sends it slowly holds no turn.
+    let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    let turn = tokio::select! {
+        biased;
+        () = abandoned(hello.io.get_ref()) => return Err(io::ErrorKind::UnexpectedEof.into()),
+        turn = tls.queue.turn() => turn.ok_or(io::ErrorKind::ResourceBusy)?,
+    };
+    let (stream, ()) = tokio::join!(hello.into_stream(tls.config), turn.end());
+    Ok(Socket::Tls(Box::new(stream?.into())))
+}
+
+/// Resolves if a client gives up while it waits for the answer to its hello.
+async fn abandoned(stream: &TcpStream) {
+    let mut next = [0];
+    if matches!(stream.peek(&mut next).await, Ok(1)) && next != [ALERT] {
+        pending::<()>().await;
+    }
 }
 
 #[cfg(test)]

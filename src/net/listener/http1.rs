@@ -28,7 +28,7 @@ pub(super) async fn serve(
     rules: Rules,
 ) {
     let progress = Progress::default();
-    let delivery = DeliveryTracker::default();
+    let delivery = DeliveryTracker::new(rules.timeouts.send);
     let shutdown = stop.clone();
     let tunnel = OnceLock::new();
     let wire = TokioIo::new(Http1Io::new(stream, progress.clone(), router.clone(), client.clone()));
@@ -64,7 +64,7 @@ pub(super) async fn serve(
     let result = tokio::select! {
         // The socket's own write timeout can end in the same instant, and would log nothing.
         biased;
-        () = delivery.stalled(rules.timeouts.send) => return,
+        () = delivery.stalled() => return,
         result = result => result,
     };
     if let Err(error) = result {

@@ -19,11 +19,16 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::response_timeout::DeliveryTracker;
+use super::unread::Unread;
 use super::{Client, HEAD_BYTES_MAX, Routes, Rules, respond};
 use crate::net::shutdown::Stop;
+use wire::{Sent, Wire};
+
+mod heads;
+mod wire;
 
 /// Maximum concurrent streams. A gRPC channel carries all its calls on one connection.
 const STREAMS_MAX: u32 = 1000;
@@ -48,12 +53,15 @@ const SEND_BYTES_MAX: usize = 64 * 1024;
 /// the most that browsers send, so that oversized headers normally get a problem response.
 const HEAD_BYTES_READ: u32 = 4 * HEAD_BYTES_MAX as u32;
 
-/// Keepalive interval. Pings also detect clients that stall inside a header block.
+/// Keepalive interval. Pings detect a client that is lost while its requests run.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Keepalive timeout. A ping waits behind the responses in the client's receive buffer, which grows
 /// to 6 MiB on Linux. A client that reads 32 kB/s needs 197 s for those.
 const PING_WAIT: Duration = Duration::from_secs(220);
+
+/// How long a closing connection without requests waits for one that has crossed its GOAWAY.
+const GOAWAY_WAIT: Duration = Duration::from_secs(2);
 
 /// Serves one connection. On shutdown, closes it after the in-flight requests.
 pub(super) async fn serve(
@@ -83,16 +91,23 @@ pub(super) async fn serve(
         .max_send_buf_size(SEND_BYTES_MAX)
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_WAIT);
-    let mut served = pin!(server.serve_connection(TokioIo::new(stream), service));
+    let wire = Wire::new(stream, Unread::new(rules.timeouts.send, PING_WAIT));
+    let sent = wire.sent();
+    let mut served = pin!(server.serve_connection(TokioIo::new(wire), service));
     let result = tokio::select! {
         result = served.as_mut() => result,
         () = async { tokio::select! {
             () = stop.requested() => {}
             () = stays_at(count.clone(), 0, rules.timeouts.idle) => {}
-            () = stays_at(count, STREAMS_MAX as usize, FULL_MAX) => {}
+            () = stays_at(count.clone(), STREAMS_MAX as usize, FULL_MAX) => {}
         } } => {
             served.as_mut().graceful_shutdown();
-            served.await
+            // hyper would wait for the answer to a ping, and some clients read nothing while idle.
+            tokio::select! {
+                biased;
+                result = served => result,
+                () = finished(count, sent) => Ok(()),
+            }
         }
     };
     if let Err(error) = result {
@@ -114,11 +129,11 @@ struct Streams {
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Streams {
     fn execute(&self, stream: F) {
-        let (delivery, send_timeout) = (DeliveryTracker::default(), self.send_timeout);
+        let delivery = DeliveryTracker::new(self.send_timeout);
         tokio::spawn(async move {
             tokio::select! {
                 () = TAKING.scope(delivery.clone(), stream) => {}
-                () = delivery.stalled(send_timeout) => {}
+                () = delivery.stalled() => {}
             }
         });
     }
@@ -149,6 +164,16 @@ async fn stays_at(mut count: watch::Receiver<usize>, level: usize, limit: Durati
         // Fails only when the connection is gone, which also drops this future.
         let _ = count.wait_for(|open| *open == level).await;
         if timeout(limit, count.wait_for(|open| *open != level)).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Resolves once no request is open, and even a slow client has read its responses.
+async fn finished(count: watch::Receiver<usize>, sent: Sent) {
+    loop {
+        stays_at(count.clone(), 0, GOAWAY_WAIT).await;
+        if sent.read_by() <= Instant::now() {
             return;
         }
     }

@@ -1,8 +1,9 @@
 //! Drops responses that the client does not read, to free their memory.
 //!
 //! hyper would buffer a response forever for a client that stops reading or never opens its HTTP/2
-//! window. Bodies are therefore sent one chunk at a time, and serving stops when a chunk has been
-//! pending for the send timeout. Time with nothing to send does not count.
+//! window. Bodies are therefore sent one chunk at a time, and serving stops when a chunk is still
+//! pending one send timeout after a slow client would have read the earlier ones. Time with nothing
+//! to send does not count.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,17 +16,24 @@ use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tokio::time::{Instant, sleep_until};
 
-/// Maximum chunk size. Implies a minimum read rate of about 2 KiB/s.
-const CHUNK_BYTES: usize = 64 * 1024;
+use super::unread::{BYTES_PER_TIMEOUT, Unread};
+use crate::telemetry::log_limit::LogLimit;
+
+const CHUNK_BYTES: usize = BYTES_PER_TIMEOUT;
+
+/// How many earlier chunks a client gets time for. A receive buffer of the usual size, and the
+/// buffers of TLS and of the socket, hold about four.
+pub(super) const BUFFERED_CHUNKS_MAX: u32 = 7;
 
 /// Tracks the chunk awaiting delivery, if any. Clones share state.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct DeliveryTracker(Arc<Mutex<DeliveryState>>);
 
-#[derive(Default)]
 struct DeliveryState {
-    /// When the pending chunk was handed to hyper.
-    since: Option<Instant>,
+    timeout: Duration,
+    unread: Unread,
+    /// When the pending chunk must have left hyper.
+    deadline: Option<Instant>,
     /// The task waiting to send the next chunk.
     next: Option<Waker>,
 }
@@ -49,6 +57,11 @@ struct Chunk {
 }
 
 impl DeliveryTracker {
+    pub(super) fn new(timeout: Duration) -> Self {
+        let unread = Unread::new(timeout, timeout * BUFFERED_CHUNKS_MAX);
+        Self(Arc::new(Mutex::new(DeliveryState { timeout, unread, deadline: None, next: None })))
+    }
+
     /// Wraps a response to track the delivery of its body.
     pub(super) fn of<G>(&self, response: Response, guard: G) -> http::Response<TrackedBody<G>> {
         let delivery = self.clone();
@@ -62,19 +75,25 @@ impl DeliveryTracker {
         })
     }
 
-    /// Resolves when a chunk has been pending for the send timeout.
-    pub(super) async fn stalled(&self, timeout: Duration) {
+    /// Resolves when a chunk has missed its deadline.
+    pub(super) async fn stalled(&self) {
+        static LOGGED: LogLimit = LogLimit::new();
+
+        let timeout = self.sent().timeout;
         loop {
-            let since = self.sent().since;
-            sleep_until(since.unwrap_or_else(Instant::now) + timeout).await;
-            if since.is_some() && self.sent().since == since {
-                metrics::counter!(crate::telemetry::metrics::api::LEFT).increment(1);
-                tracing::warn!(
-                    "a response was cut off, because its client read less than 64 KiB in {}",
-                    humantime::format_duration(timeout)
-                );
-                return;
+            let deadline = self.sent().deadline;
+            sleep_until(deadline.unwrap_or_else(|| Instant::now() + timeout)).await;
+            if deadline.is_some() && self.sent().deadline == deadline {
+                break;
             }
+        }
+
+        metrics::counter!(crate::telemetry::metrics::api::LEFT).increment(1);
+        if LOGGED.allows() {
+            tracing::warn!(
+                "a response was cut off, because its client read less than 64 KiB in {}",
+                humantime::format_duration(timeout)
+            );
         }
     }
 
@@ -82,17 +101,19 @@ impl DeliveryTracker {
         if bytes.is_empty() {
             return bytes;
         }
-        self.sent().since = Some(Instant::now());
+        let mut sent = self.sent();
+        sent.deadline = Some(sent.unread.read_by() + sent.timeout);
+        sent.unread.add(bytes.len());
         Bytes::from_owner(Chunk { bytes, delivery: self.clone() })
     }
 
     fn is_free(&self) -> bool {
-        self.sent().since.is_none()
+        self.sent().deadline.is_none()
     }
 
     fn poll_free(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut sent = self.sent();
-        if sent.since.is_none() {
+        if sent.deadline.is_none() {
             return Poll::Ready(());
         }
         sent.next = Some(cx.waker().clone());
@@ -114,7 +135,7 @@ impl Drop for Chunk {
     fn drop(&mut self) {
         let next = {
             let mut sent = self.delivery.sent();
-            sent.since = None;
+            sent.deadline = None;
             sent.next.take()
         };
         if let Some(next) = next {
@@ -188,7 +209,7 @@ mod tests {
     use crate::net::listener::write_timeout::STALL_MAX;
 
     fn tracked_body(bytes: usize) -> (DeliveryTracker, TrackedBody<()>) {
-        let delivery = DeliveryTracker::default();
+        let delivery = DeliveryTracker::new(STALL_MAX);
         let response = delivery.of(Response::new(Body::from(vec![b'x'; bytes])), ());
         (delivery, response.into_body())
     }
@@ -212,7 +233,7 @@ mod tests {
     async fn a_body_that_breaks_off_lets_its_head_leave_first() {
         let broken = futures_util::stream::once(async { Err::<Bytes, _>("broken") });
         let response = Response::new(Body::from_stream(broken));
-        let mut body = DeliveryTracker::default().of(response, ()).into_body();
+        let mut body = DeliveryTracker::new(STALL_MAX).of(response, ()).into_body();
         assert!(futures_util::poll!(std::pin::pin!(body.frame())).is_pending());
         assert!(!body.is_end_stream());
         assert!(body.frame().await.unwrap().is_err());
@@ -221,7 +242,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_the_time_that_a_piece_waits_counts() {
         let (delivery, mut body) = tracked_body(3 * CHUNK_BYTES);
-        let stalled = delivery.stalled(STALL_MAX);
+        let stalled = delivery.stalled();
         let mut stalled = std::pin::pin!(stalled);
         assert!(
             timeout(STALL_MAX * 3, stalled.as_mut()).await.is_err(),
@@ -237,5 +258,35 @@ mod tests {
         let (_left, began) = (body.frame().await, Instant::now());
         stalled.await;
         assert_eq!(began.elapsed().as_secs(), STALL_MAX.as_secs());
+    }
+
+    /// The buffers take three chunks at once, and a client at 3 kB/s empties them in 66 s.
+    #[tokio::test(start_paused = true)]
+    async fn a_steady_reader_behind_large_buffers_is_not_cut_off() {
+        let (delivery, mut body) = tracked_body(24 * CHUNK_BYTES);
+        let read = async {
+            for number in 1..=24 {
+                let _piece = body.frame().await;
+                if number % 3 == 0 {
+                    sleep(Duration::from_secs(66)).await;
+                }
+            }
+        };
+        tokio::select! {
+            () = delivery.stalled() => panic!("it was cut off"),
+            () = read => {}
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fast_start_earns_a_bounded_pause() {
+        let (delivery, mut body) = tracked_body(101 * CHUNK_BYTES);
+        for _ in 0..100 {
+            drop(body.frame().await);
+        }
+        let _pending = body.frame().await;
+        let began = Instant::now();
+        delivery.stalled().await;
+        assert_eq!(began.elapsed().as_secs(), 240);
     }
 }

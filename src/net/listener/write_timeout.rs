@@ -1,6 +1,7 @@
 //! Closes connections whose client stops reading.
 //!
-//! The timeout sits below TLS, whose buffering would hide a stalled socket.
+//! The timeout sits below TLS, whose buffering would hide a stalled socket. A response's body has
+//! an exact deadline in `response_timeout`, so this is the longest pause that such a body can earn.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -9,16 +10,18 @@ use tokio::io::AsyncWrite;
 use tokio::net::TcpListener;
 use tokio_io_timeout::TimeoutWriter;
 
-/// How long a write may make no progress by default.
+use super::response_timeout::BUFFERED_CHUNKS_MAX;
+
+/// The default send timeout.
 pub(super) const STALL_MAX: Duration = Duration::from_secs(30);
 
 /// A connection whose writes must make progress.
 pub(super) type WriteTimeout<S> = Pin<Box<TimeoutWriter<S>>>;
 
-/// Fails a write to `stream` that makes no progress for `timeout`.
+/// Fails a write to `stream` that waits longer than any reader within the send `timeout` needs.
 pub(super) fn with_write_timeout<S: AsyncWrite>(stream: S, timeout: Duration) -> WriteTimeout<S> {
     let mut stream = TimeoutWriter::new(stream);
-    stream.set_timeout(Some(timeout));
+    stream.set_timeout(Some(timeout * (BUFFERED_CHUNKS_MAX + 1)));
     Box::pin(stream)
 }
 
@@ -52,6 +55,6 @@ mod tests {
         let began = Instant::now();
         let error = stream.write_all(b"more than fits").await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        assert_eq!(began.elapsed().as_secs(), STALL_MAX.as_secs());
+        assert_eq!(began.elapsed().as_secs(), 240);
     }
 }

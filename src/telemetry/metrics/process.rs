@@ -38,7 +38,7 @@ pub(super) fn register() {
     for name in [POLICY_VERSION, POLICY_DEGRADED, FORMER_NAMINGS, FORMER_NAMING_RECORDS] {
         gauge!(name).increment(0);
     }
-    for resource in ["executions", "body_memory", "memory_limit"] {
+    for resource in ["handshakes", "executions", "body_memory", "memory_limit"] {
         counter!(OVERLOAD, "resource" => resource).increment(0);
     }
     for result in ["delivered", "failed"] {

@@ -7,11 +7,14 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 
 use http::Method;
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, waitpid};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, ClientConnection, RootCertStore};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -182,6 +185,41 @@ fn a_gateway_and_an_operator_prove_themselves_by_certificates() {
             let refused = authority.order(&[named], certificate).await;
             assert_eq!(refused.code(), "unauthenticated", "{certificate:?}");
         }
+    });
+}
+
+/// After a surge, the kernel's queue is full of such clients.
+#[test]
+fn clients_that_have_given_up_get_no_handshake() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let mut cluster = prepared(upstream.address);
+        let gateway = cluster.gateway(0);
+        Authority::new(&cluster).issue("server", &gateway.ip().to_string());
+        cluster.start(0, &[]);
+        until("the gateway listens", async || TcpStream::connect(gateway).await.is_ok()).await;
+
+        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(RootCertStore::empty())
+            .with_no_client_auth();
+        let mut client = ClientConnection::new(Arc::new(config), gateway.ip().into()).unwrap();
+        let mut hello = Vec::new();
+        client.write_tls(&mut hello).unwrap();
+
+        let process = cluster.nodes[0].pid();
+        kill(process, Signal::SIGSTOP).unwrap();
+        waitpid(process, Some(WaitPidFlag::WUNTRACED)).unwrap();
+        let mut gone = TcpStream::connect(gateway).await.unwrap();
+        gone.write_all(&hello).await.unwrap();
+        gone.shutdown().await.unwrap();
+        let mut waiting = TcpStream::connect(gateway).await.unwrap();
+        waiting.write_all(&hello).await.unwrap();
+        kill(process, Signal::SIGCONT).unwrap();
+
+        assert_eq!(gone.read(&mut [0]).await.unwrap(), 0);
+        assert_eq!(waiting.read(&mut [0]).await.unwrap(), 1);
     });
 }
 

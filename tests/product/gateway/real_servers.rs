@@ -162,7 +162,7 @@ fn steady_slow_reader_gets_the_whole_response_and_a_stalled_one_is_logged() {
             [head.as_bytes(), &vec![b'x'; BYTES]].concat()
         })
         .await;
-        let cluster = server.behind("", "client_send_timeout = '3s'").await;
+        let cluster = server.behind("", "client_send_timeout = '2s'").await;
         let request = async || {
             let mut stream = TcpStream::connect(cluster.gateway(0)).await.unwrap();
             stream.write_all(&post("")).await.unwrap();

@@ -116,6 +116,30 @@ async fn stalled_handshake_times_out() {
     }
 }
 
+/// A connection that has sent its hello, and nothing else.
+async fn greet(served: &Served, client: &ClientTls) -> TcpStream {
+    let name = ServerName::try_from("127.0.0.1").unwrap();
+    let mut hello = Vec::new();
+    rustls::ClientConnection::new(client.config(), name).unwrap().write_tls(&mut hello).unwrap();
+    let mut stream = TcpStream::connect(served.addr).await.unwrap();
+    stream.write_all(&hello).await.unwrap();
+    stream
+}
+
+#[tokio::test]
+async fn clients_that_stall_in_their_handshakes_hold_up_no_other() {
+    let authority = Authority::new();
+    let served = serve_with(Some(authority.server(None)), TIMEOUT).await;
+    let client = authority.client(&[]);
+    let mut stalled = Vec::new();
+    for _ in 0..20 {
+        let mut stream = greet(&served, &client).await;
+        assert_eq!(stream.read_u8().await.unwrap(), HANDSHAKE);
+        stalled.push(stream);
+    }
+    assert!(is_served(&served, &client).await);
+}
+
 #[tokio::test]
 async fn a_clients_certificate_proves_its_names() {
     let authority = Authority::new();

@@ -6,7 +6,7 @@ use http_body_util::BodyExt;
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::TokioExecutor;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::*;
 use crate::net::listener::tests::{Served, TIMEOUT, serve_for_test};
@@ -15,6 +15,7 @@ use frames::{Frames, GET, GOAWAY, RST_STREAM, frame, head};
 
 mod frames;
 mod hostile;
+mod silent;
 
 async fn client(served: &Served) -> SendRequest<Body> {
     let stream = TcpStream::connect(served.addr).await.unwrap();

@@ -2,7 +2,7 @@
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Duration, timeout};
 
 use crate::net::listener::tests::{Served, TIMEOUT};
 
@@ -82,6 +82,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
     /// Whether the server still reads.
     pub(super) async fn is_open(&mut self) -> bool {
         self.0.write_all(&frame(SETTINGS, 0, 0, &[])).await.is_ok()
+    }
+
+    /// Whether the server has closed the connection. Drops its frames, and answers none.
+    pub(super) async fn is_closed(&mut self) -> bool {
+        timeout(Duration::from_millis(1), self.0.read_to_end(&mut Vec::new())).await.is_ok()
     }
 
     pub(super) async fn next(&mut self) -> Frame {
