@@ -1,4 +1,4 @@
-"""Fills the generated tables of docs/reference. Run it through scripts/reference.sh.
+"""Fills the generated parts of the manual. Run it through scripts/reference.sh.
 
 A table stands between two comments. The first names a source, and patterns for the keys of its rows:
 
@@ -17,6 +17,7 @@ import sys
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+import guide_haproxy
 from reference_sources import ROOT, Row, Source, read_sources
 
 TABLE = re.compile(
@@ -82,7 +83,10 @@ def main() -> None:
 
     sources = read_sources(arguments.binary.resolve())
     pages = {page: page.read_text("utf-8") for page in sorted(ROOT.glob("docs/reference/*.md"))}
-    changed = {page: text for page, text in renew(pages, sources).items() if text != pages[page]}
+    renewed = renew(pages, sources)
+    pages[guide_haproxy.PAGE] = guide_haproxy.PAGE.read_text("utf-8")
+    renewed[guide_haproxy.PAGE] = guide_haproxy.renew(pages[guide_haproxy.PAGE])
+    changed = {page: text for page, text in renewed.items() if text != pages[page]}
 
     for page, text in changed.items():
         name = str(page.relative_to(ROOT))
@@ -94,7 +98,7 @@ def main() -> None:
             print(f"renewed {name}")
 
     if arguments.check and changed:
-        sys.exit("these tables differ from their sources; run cargo build && scripts/reference.sh")
+        sys.exit("these pages differ from their sources; run cargo build && scripts/reference.sh")
 
 
 if __name__ == "__main__":

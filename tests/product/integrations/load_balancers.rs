@@ -20,6 +20,7 @@ use crate::support::{fresh_key, run, tools, until};
 
 mod availability;
 mod failover;
+mod guide;
 mod probe;
 mod resends;
 mod rules;
