@@ -35,6 +35,7 @@ class Load:
     padding_bytes: int = 0  # Enlarges each request.
     path: str = "/payments"
     api_key: str = API_KEY
+    retries: int = RETRIES
 
 
 class Target(Protocol):
@@ -92,8 +93,8 @@ def invites_retry(response: Response) -> bool:
     return response.status in (0, 409) or response.status >= 500
 
 
-async def pay(store: Target, payment: Payment) -> None:
-    for attempt in range(1 + RETRIES):
+async def pay(store: Target, payment: Payment, retries: int = RETRIES) -> None:
+    for attempt in range(1 + retries):
         if attempt:
             await asyncio.sleep(max(0.5, 0.25 * 2**attempt * random.uniform(0.5, 1)))
 
@@ -129,7 +130,7 @@ class Clients:
             api_key=self.load.api_key,
         )
         self.payments.append(Payment(region, order))
-        await pay(self._target, self.payments[-1])
+        await pay(self._target, self.payments[-1], self.load.retries)
 
     async def pay_for(self, seconds: float) -> None:
         async with self.arriving():

@@ -3,9 +3,11 @@
 import json
 import random
 import re
+import ssl
 import tomllib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +17,7 @@ from .native import compiled
 from .network import REGIONS
 from .process import Process
 from .store import Order, Site, Store
-from .wire import REFUSED, Response, send, until
+from .wire import REFUSED, Address, Response, send, until
 
 API_KEY = files.API_KEY
 CLIENT_TIMEOUT = 80
@@ -40,6 +42,7 @@ class Setup:
     limits: Mapping[int, Limits] = field(default_factory=dict)  # By process.
 
     is_plain: bool = False  # Without certificates, encryption and the library that slows disks.
+    has_client_tls: bool = False  # On the gateways and the APIs, of a cluster that is not plain.
     skips_syncs: bool = False  # Lets many clusters share a disk, and loads that library.
     init_flags: tuple[str, ...] = ()  # Of `cluster init`.
     flags: tuple[str, ...] = ()  # Of `serve` and `gateway`.
@@ -100,6 +103,20 @@ class Cluster(Store):
             await self.wait_ready(process)
         while len(self.nodes) < self.setup.nodes:
             await self.add_node()
+
+    @cached_property
+    def tls(self) -> ssl.SSLContext:
+        """The settings of a client that trusts the cluster's CA."""
+        context = ssl.create_default_context(cafile=self.folder / "ca.pem")
+
+        # A host may prefer another curve, whose handshakes cost several times as much.
+        context.set_ecdh_curve("X25519")
+        return context
+
+    def address(self, process: int, port: int) -> Address:
+        # `cluster init` needs addresses before it has written the CA.
+        is_secure = self.setup.has_client_tls and (self.folder / "ca.pem").exists()
+        return super().address(process, port)._replace(tls=self.tls if is_secure else None)
 
     def command(self, process: int) -> list[str]:
         role = ["serve", "--policy=policy.toml"] if process in self.nodes else ["gateway"]
@@ -223,7 +240,9 @@ class Cluster(Store):
     async def cli(self, node: int, *arguments: str) -> str:
         """Run an oncegate command beside a node, as its operator."""
         api_address = self.address(node, API_PORT)
-        access = f"ONCEGATE_API={api_address}", f"ONCEGATE_TOKEN={self._admin_token}"
+        access = [f"ONCEGATE_API={api_address}", f"ONCEGATE_TOKEN={self._admin_token}"]
+        if api_address.tls:
+            access.append("ONCEGATE_CA_FILE=ca.pem")
         return await self.run(node, "env", *access, str(self.binary), *arguments)
 
     async def run(self, node: int, *words: str) -> str:
@@ -295,9 +314,12 @@ class Cluster(Store):
         tables = tomllib.loads(self._original_file(process).read_text())
 
         # A region's processes share a namespace, so each listens only on its own address.
-        # Only peers use TLS. The clients' handshakes would take processor time from the nodes.
         for table, port in (("api", API_PORT), ("gateway", GATEWAY_PORT)):
-            tables.setdefault(table, {}).update(listen=str(self.address(process, port)), tls=None)
+            tables.setdefault(table, {}).update(listen=str(self.address(process, port)))
+
+            # In most cases, the clients' handshakes would only take processor time from the nodes.
+            if not self.setup.has_client_tls:
+                tables[table]["tls"] = None
         tables["node"].update(
             id=process,
             data_dir=f"{self.folder}/data/{process}",

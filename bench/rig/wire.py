@@ -6,6 +6,7 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 from socket import SO_REUSEADDR, SOL_SOCKET, socket
+from ssl import SSLContext
 from typing import Any, NamedTuple
 
 from .namespace import Namespace, tcp_socket
@@ -20,6 +21,7 @@ class Address(NamedTuple):
     namespace: Namespace | None  # None in a program that already runs there.
     host: str
     port: int
+    tls: SSLContext | None = None
 
     def new_socket(self) -> socket:
         return self.namespace.new_socket() if self.namespace else tcp_socket()
@@ -63,7 +65,8 @@ async def connect(address: Address) -> tuple[Reader, Writer]:
     except BaseException:
         client.close()
         raise
-    return await asyncio.open_connection(sock=client)
+    name = address.host if address.tls else None
+    return await asyncio.open_connection(sock=client, ssl=address.tls, server_hostname=name)
 
 
 async def is_listening(address: Address) -> bool:

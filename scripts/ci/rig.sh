@@ -33,6 +33,7 @@ declare -A shortest=(
     [scale]="--runs 1 --seconds 2 --connections 4 --no-targets"
     [search]="--records 2000 --tests $work/cluster-tests"
     [stored_requests]="--seconds 1 --outage 30 --backlog 20 --no-targets"
+    [surge]="--seconds 2 --after 2 --no-targets"
     [week]="--keys 500 --seconds 5 --no-targets"
 )
 

@@ -1,0 +1,1 @@
+"""Overloads a cluster with TLS, and measures how soon it recovers."""
