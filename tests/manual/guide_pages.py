@@ -12,13 +12,17 @@ REAL_HOSTS = "**On real hosts,**"
 
 AWAIT_LINKS = "while oncegate cluster status | grep -q 'BROKEN LINK'; do sleep 0.2; done"
 AWAIT_BALANCER = "until curl -fs $GATEWAY/.well-known/oncegate/readyz; do sleep 0.2; done"
-AWAIT_GRACE_PERIOD = """\
-end=$(oncegate records get $KEY --json | jq -r .releasable_at)
-until [[ $(date -u +%FT%T) > $end ]]; do sleep 0.2; done"""
+AWAIT_ADVICE = "until oncegate policy advice | grep '^! POST /payments'; do sleep 0.2; done"
 # The default grace period would add over a minute.
 SHORTEN_GRACE_PERIOD = (
     r"""sed -i '/^\[defaults\]/a lease = "5s"\nmax_execution = "5s"' ../policy.toml"""
 )
+# So would the default waits of a lookup.
+PASTE_LOOKUP = r"""
+sed -i 's/^release_after.*/release_after = "5s"\nconfirmations = 2/' lookup.toml
+sed -i '0,/^references/{/^references/r lookup.toml
+}' node-1/policy.toml"""
+RELEASE_EVERY_ROW = "sed -i '2,$s/^/released/' {}"
 
 # What both readers do between a page's commands, for `Terminal.by_hand`.
 BY_HAND = {
@@ -27,10 +31,15 @@ BY_HAND = {
         "oncegate cluster status": AWAIT_LINKS,
         "pay $FIRST_KEY": AWAIT_BALANCER,
     },
+    "start/operate.md": {
+        "oncegate config check": PASTE_LOOKUP,
+        "oncegate records resolve": RELEASE_EVERY_ROW.format("blocked.csv"),
+    },
     "start/restore.md": {
         "pay $FIRST_KEY": AWAIT_BALANCER,
-        "oncegate cluster end-quarantine": AWAIT_GRACE_PERIOD,
+        "oncegate records resolve": RELEASE_EVERY_ROW.format("held.csv"),
     },
+    "start/rollout.md": {"oncegate policy advice": AWAIT_ADVICE},
 }
 
 

@@ -58,7 +58,7 @@ def test_guide_leads_through_a_rehearsal_to_a_finished_restore(terminal: Termina
     terminal.run(f"ip link set lo up; API_DIR=$PWD\n{START_API}")
     terminal.by_hand = {
         "python3 -uc": "kill $API; wait $API || true",
-        "oncegate records list --next operator": START_API,
+        "until pay $KEY B-2": START_API,
     }
     for page in GUIDE:
         terminal.by_hand |= guide_pages.BY_HAND.get(page, {})

@@ -141,23 +141,18 @@ def follow(terminal: Terminal, page: str) -> None:
     assert not terminal.by_hand
 
 
-def alternative(page: str) -> str:
-    """The commands that a page shows for the verdict that its example does not take."""
-    (block,) = (it for it in blocks_of(page) if it.language == "sh")
-    return block.text
-
-
 def restore(terminal: Terminal) -> None:
-    """Besides the page's own payment, holds one that is completed and one that is released."""
-    complete = alternative("start/restore.md").replace("B-3", "B-4")
-    release = alternative("start/operate.md")
+    """Besides the page's own requests, retries a payment and a refund that the backup lacks."""
+    lab.executed_bodies.add(lab.order_body("B-4"))
+    complete = """2,$s/^,/completed,"{""status"":201}"/"""
     terminal.by_hand["oncegate cluster end-quarantine"] = (
-        f"pay paid B-4; {complete}{guide_pages.AWAIT_GRACE_PERIOD}\n"
-        f"pay unpaid B-5; oncegate records get B-5 --json >record.json; {release}"
+        "pay lost-payment B-4; refund lost-refund B-4\n"
+        "oncegate records export --next operator --format csv >lost.csv\n"
+        f"sed '{complete}' lost.csv | oncegate records resolve --file - --reason refunded"
     )
     follow(terminal, "start/restore.md")
-    terminal.run("pay paid B-4", "idempotent-replayed: true")
-    terminal.run("pay unpaid B-5", "HTTP/1.1 201 Created")
+    terminal.run("pay lost-payment B-4", '…"code":"response-not-replayable"…')
+    terminal.run("refund lost-refund B-4", "idempotent-replayed: true")
     assert "QUARANTINE" not in terminal.run("oncegate cluster status")
 
     # The restored cluster must be able to write where the restore has written.
@@ -170,7 +165,8 @@ def scenario() -> None:
     nodes = [Node(f"node{number}.internal") for number in (1, 2, 3)]
     connect(workstation, nodes, RUNNING_SYSTEMCTL)
     BUCKET.mkdir()
-    lab.fatal_bodies.add(b'{"order_id":"B-2"}')
+    lab.fatal_requests.add(("/payments", lab.order_body("B-2")))
+    lab.fatal_requests.add(("/refunds", lab.order_body("B-1")))
 
     shell = subprocess.Popen([*workstation.enter(), "bash"], stdin=subprocess.PIPE, bufsize=0)
     terminal = Terminal(shell, Path.cwd())
@@ -186,7 +182,7 @@ def scenario() -> None:
     await_scrape(workstation, nodes)
 
     restore(terminal)
-    assert lab.executions == {"/payments": len(["B-1", "B-2", "B-3", "B-5"])}
+    assert lab.executions == {"/payments": len(["B-1", "B-2", "B-3"])}
     for node in nodes:
         node.assert_encrypted()
 

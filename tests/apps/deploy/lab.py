@@ -8,6 +8,7 @@ import collections
 import http.client
 import http.server
 import itertools
+import json
 import os
 import re
 import shutil
@@ -50,8 +51,9 @@ exec sleep infinity
 addresses = (f"10.77.0.{number}" for number in itertools.count(2))
 names = {"localhost": "127.0.0.1"}
 executions = collections.Counter()
-# The upstream hangs up on a request with one of these bodies, after it has executed it.
-fatal_bodies = set()
+executed_bodies = set()
+# The upstream hangs up on the next request with each of these paths and bodies, and runs nothing.
+fatal_requests = set()
 
 
 def run(*command):
@@ -192,20 +194,35 @@ class Host:
             assert MARKER not in file.read_bytes(), file
 
 
+def order_body(order):
+    """What the guide's functions `pay` and `refund` send."""
+    return f'{{"order_id":"{order}"}}'.encode()
+
+
 class Upstream(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
 
     def do_POST(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        executions[self.path] += 1
-        if body in fatal_bodies:
+        if (self.path, body) in fatal_requests:
+            fatal_requests.remove((self.path, body))
             self.close_connection = True
             return
-        self.send_response(201)
-        self.send_header("Content-Length", str(len(MARKER)))
+        executions[self.path] += 1
+        executed_bodies.add(body)
+        self.respond(201, MARKER)
+
+    def do_GET(self):
+        """The guide's lookup."""
+        order = self.path.partition("?order_id=")[2]
+        self.respond(200, json.dumps({"paid": order_body(order) in executed_bodies}).encode())
+
+    def respond(self, status, body):
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(MARKER)
+        self.wfile.write(body)
 
     def log_message(self, *_):
         pass
