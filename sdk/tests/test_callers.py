@@ -109,6 +109,13 @@ def test_call_outlasts_a_request_in_progress(pay: Pay, front: Front, api: Api) -
     assert 409 in front.statuses
 
 
+@pytest.mark.parametrize("client", ["typescript-clicks"])
+def test_double_click_pays_once(pay: Pay, front: Front, api: Api) -> None:
+    api.may_reply.clear()
+    assert (pay(), api.executions) == ({"status": 201, "text": "paid, paid"}, 1)
+    assert 409 in front.statuses
+
+
 @everyone
 def test_stored_errors_are_not_retried(pay: Pay, front: Front, api: Api) -> None:
     for status in (409, 500):

@@ -65,9 +65,14 @@ async function inChromium(origin: string): Promise<typeof call> {
 }
 
 async function fromGuide(name: string, path: string): Promise<typeof call> {
-  const { axiosOnce, kyOnce } = await import(path);
+  const { axiosOnce, kyOnce, newPayment } = await import(path);
   const libraries: Record<string, typeof fetch> = {
     ky: (url, init) => kyOnce(url, { ...init, throwHttpErrors: false }),
+    clicks: async (url, init) => {
+      const click = newPayment(url, { order: 1 }, init?.headers);
+      const [first, second] = await Promise.all([click(), click()]);
+      return new Response(`${await first.text()}, ${await second.text()}`, second);
+    },
     axios: (url, init) =>
       axiosOnce({ url, ...init, data: init?.body, validateStatus: null }).then(
         ({ data, status }: { data: string; status: number }) => new Response(data, { status }),
