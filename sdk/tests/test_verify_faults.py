@@ -16,6 +16,7 @@ from harness import EXHAUSTIVE, HERE, wait_for
 from journal_harness import COMMANDS
 from verify_harness import (
     ALWAYS,
+    BY_ORDER,
     RELEASE,
     REQUIRED,
     TAKEOVER,
@@ -156,6 +157,22 @@ def test_verdict_agrees_with_real_faults(name: str, new_shop: NewShop) -> None:
     assert row.says in str(report["scenarios"][row.scenario])
 
     assert next(filter(None, harms(shop)), None) == row.harm
+
+
+@slow
+def test_lookup_that_asks_only_the_database_fails(new_shop: NewShop) -> None:
+    shop = new_shop(CHECKS_FIRST, BY_ORDER.replace("PATH", "lookup"))
+    report = shop.verify(*shop.real_faults())
+    assert KILL in failures(report)
+    assert "ran twice" in str(report["scenarios"][KILL])
+
+
+@slow
+def test_lookup_that_asks_the_provider_passes(new_shop: NewShop) -> None:
+    shop = new_shop(CHECKS_FIRST, BY_ORDER.replace("PATH", "provider-lookup"))
+    report = shop.verify(*shop.real_faults())
+    assert failures(report) == {}
+    assert "would wait" in str(report["scenarios"][KILL])
 
 
 @pytest.mark.parametrize(

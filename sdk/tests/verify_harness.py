@@ -32,6 +32,17 @@ found = { "/paid" = true }
 not_found = { "/paid" = false }
 release_after = "10m"
 """
+# The table of `policy init --lookup`. The path of the lookup says whom it asks.
+BY_ORDER = """money = true
+store = { "500" = "unknown" }
+references = ["/id"]
+[operation.reconcile]
+url = "BANK/PATH?{/id}"
+found = { "/paid" = true }
+not_found = { "/paid" = false }
+release_after = "1m"
+unique = true
+"""
 Reply = tuple[int, list[tuple[str, str]], str]
 
 
@@ -89,6 +100,9 @@ class Bank(Server):
     def _read(self, path: str, order: str) -> object:
         if path == "/lookup":
             return {"paid": bool(self.rows(order))}
+        if path == "/provider-lookup":
+            is_pending = self.charges[order] and not self.rows(order)
+            return {"paid": None if is_pending else bool(self.charges[order])}
         return len(self.rows()) if path == "/rows" else self.charges.total()
 
     def _act(self, path: str, key: str, call: dict[str, Any]) -> Reply:
