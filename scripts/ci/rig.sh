@@ -32,6 +32,7 @@ declare -A shortest=(
     [regions]="--stores oncegate --events link --regions AB"
     [scale]="--runs 1 --seconds 2 --connections 4 --no-targets"
     [search]="--records 2000 --tests $work/cluster-tests"
+    [settling]="--events maintenance --lookups without --no-targets"
     [stored_requests]="--seconds 1 --outage 30 --backlog 20 --no-targets"
     [surge]="--seconds 2 --after 2 --no-targets"
     [week]="--keys 500 --seconds 5 --no-targets"

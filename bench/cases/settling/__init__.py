@@ -1,0 +1,1 @@
+"""Whether blocked payments settle without a person."""
