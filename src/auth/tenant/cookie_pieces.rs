@@ -101,11 +101,7 @@ pub(super) fn marker(pair: &[u8]) -> Option<(usize, &'static str)> {
         .find_map(|(marker, separator)| Some((number(value, b"", marker)?, separator)))
 }
 
-/// Whether this cookie must not be sent without its pieces. Older versions of OWIN then throw, and
-/// newer ones act as if it were absent.
-///
-/// Any other marker is sent, because its mere presence may decide whom an endpoint names.
-pub(super) fn needs_pieces(pair: &[u8]) -> bool {
+pub(super) fn is_owin_marker(pair: &[u8]) -> bool {
     value_of(pair).is_some_and(|value| number(value, b"", OWIN_MARKER).is_some())
 }
 

@@ -54,14 +54,17 @@ impl<'a> Credentials<'a> {
             *name == COOKIE.as_str() && cookie_pieces::marker(value).is_some()
         };
         let has_pieces = self.pieces.as_ref().is_some_and(|pieces| !pieces.is_empty());
-        if !has_pieces || self.listed.iter().all(is_marker) {
-            return None;
-        }
+        (has_pieces && !self.listed.iter().all(is_marker))
+            .then(|| Self { listed: self.listed.clone(), pieces: None })
+    }
 
+    /// The listed credentials without OWIN's markers, if they have one.
+    pub(super) fn without_owin_markers(&self) -> Option<Self> {
         let mut listed = self.listed.clone();
-        listed
-            .retain(|(name, pair)| *name != COOKIE.as_str() || !cookie_pieces::needs_pieces(pair));
-        Some(Self { listed, pieces: None })
+        listed.retain(|(name, pair)| {
+            *name != COOKIE.as_str() || !cookie_pieces::is_owin_marker(pair)
+        });
+        (listed.len() < self.listed.len()).then_some(Self { listed, pieces: None })
     }
 
     pub(super) fn pieces_digest(&self) -> Option<[u8; 32]> {

@@ -1,6 +1,7 @@
 //! Forward authentication: an endpoint of the user's API verifies credentials and names the caller.
 
 mod json_caller;
+mod purpose;
 mod verdict;
 
 use std::fmt;
@@ -11,12 +12,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, ACCEPT_ENCODING, COOKIE, HOST, SET_COOKIE, USER_AGENT};
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, Uri};
 use quick_cache::sync::Cache;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
+use self::purpose::{Answer, Purpose};
 use self::verdict::Verdict;
 use super::credentials::Credentials;
 use super::{Identity, may_hold_credential, unauthenticated};
@@ -71,33 +73,6 @@ enum Transport {
     Upstream(Uri, OnceLock<Arc<dyn AuthUpstream>>),
 }
 
-/// Why the endpoint is called.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    /// The client gets its refusal.
-    Decide,
-    /// After a refusal, the gateway has another call to make.
-    TryWithoutPieces,
-    /// The caller is known, and the pieces may or may not name the same one.
-    CheckPieces,
-}
-
-impl Purpose {
-    /// Whether a response is a lasting answer that names nobody, and so neither an error nor news.
-    fn expects(self, status: StatusCode, verdict: &Verdict) -> bool {
-        // A login page is how many endpoints refuse a caller.
-        let is_refusal = matches!(verdict, Verdict::Nobody(_)) || status.is_redirection();
-        // The pieces may exceed the server's limit for headers.
-        let is_unreadable = matches!(verdict, Verdict::Failed(_))
-            && (status.is_success() || matches!(status.as_u16(), 400 | 413 | 431));
-        match self {
-            Self::Decide => false,
-            Self::TryWithoutPieces => is_refusal,
-            Self::CheckPieces => is_refusal || is_unreadable,
-        }
-    }
-}
-
 impl Forwarder {
     pub(super) fn new(settings: &ForwardAuth) -> Self {
         let transport = match &settings.target {
@@ -149,12 +124,29 @@ impl Forwarder {
         credentials: &Credentials<'_>,
     ) -> Result<Identity, Problem> {
         if let Some(without_pieces) = credentials.beside_pieces()
-            && let Some(identity) =
-                self.caller_of(head, &without_pieces, Purpose::TryWithoutPieces).await?
+            && let Some(identity) = Box::pin(self.caller_without(head, &without_pieces)).await?
         {
             return Ok(identity);
         }
-        self.ask(head, credentials, Purpose::Decide).await
+        self.ask(head, credentials, Purpose::Decide).await.identity
+    }
+
+    /// The caller of `credentials` that lack their pieces. A marker is left out only after an
+    /// exception, because its mere presence may decide whom the endpoint names.
+    async fn caller_without(
+        &self,
+        head: &Parts,
+        credentials: &Credentials<'_>,
+    ) -> Result<Option<Identity>, Problem> {
+        let without_markers = credentials.without_owin_markers();
+        if without_markers.is_some() {
+            let answer = self.ask(head, credentials, Purpose::TryWithOwinMarker).await;
+            if !answer.may_blame_cookies {
+                return answer.caller();
+            }
+        }
+        let credentials = without_markers.as_ref().unwrap_or(credentials);
+        self.ask(head, credentials, Purpose::TryWithoutPieces).await.caller()
     }
 
     /// The digest of the request's cookie pieces, unless the endpoint names `caller` with them too.
@@ -171,7 +163,16 @@ impl Forwarder {
         let Some(credentials) = credentials.filter(|it| it.beside_pieces().is_some()) else {
             return Ok(None);
         };
-        match Box::pin(self.caller_of(head, &credentials, Purpose::CheckPieces)).await? {
+        let check = || Box::pin(self.ask(head, &credentials, Purpose::CheckPieces));
+        let mut answer = check().await;
+        // Only an error that repeats itself, around an answer without them, is blamed on the pieces.
+        if let Some(without_pieces) =
+            credentials.beside_pieces().filter(|_| answer.may_blame_cookies)
+        {
+            Box::pin(self.caller_without(head, &without_pieces)).await?;
+            answer = check().await;
+        }
+        match answer.caller()? {
             Some(user) if user == *caller => return Ok(None),
             Some(_) if !self.is_former && self.pieces_log.allows() => tracing::warn!(
                 target: POLICY_ADVICE,
@@ -184,48 +185,34 @@ impl Forwarder {
         Ok(credentials.pieces_digest())
     }
 
-    /// The caller, if the endpoint names one. Fails unless the endpoint has given an answer.
-    async fn caller_of(
-        &self,
-        head: &Parts,
-        credentials: &Credentials<'_>,
-        purpose: Purpose,
-    ) -> Result<Option<Identity>, Problem> {
-        match self.ask(head, credentials, purpose).await {
-            Err(problem) if problem.code().retryable() => Err(problem),
-            answer => Ok(answer.ok()),
-        }
-    }
-
-    async fn ask(
-        &self,
-        head: &Parts,
-        credentials: &Credentials<'_>,
-        purpose: Purpose,
-    ) -> Result<Identity, Problem> {
-        let headers = subrequest(head, credentials)
-            .map_err(|_| unauthenticated("the credential is not a valid header value"))?;
+    async fn ask(&self, head: &Parts, credentials: &Credentials<'_>, purpose: Purpose) -> Answer {
+        let Ok(headers) = subrequest(head, credentials) else {
+            return Err(unauthenticated("the credential is not a valid header value")).into();
+        };
         let (key, now) = (cache_key(&headers), Instant::now());
         if let Some((identity, _)) = self.approved.get(&key).filter(|(_, until)| now < *until) {
-            return Ok(identity);
+            return Ok(identity).into();
         }
 
+        let mut may_blame_cookies = false;
         let verdict = match timeout(self.settings.timeout, self.call(head, headers)).await {
             Ok(Ok(response)) => {
                 self.report_renewed_cookie(&response);
+                may_blame_cookies = purpose.may_blame_cookies(response.status());
                 let verdict = Verdict::of(&response, &self.settings, self.is_former);
-                if purpose.expects(response.status(), &verdict) { Verdict::Denied } else { verdict }
+                let is_expected = may_blame_cookies || purpose.expects(response.status(), &verdict);
+                if is_expected { Verdict::Denied } else { verdict }
             }
             Ok(Err(error)) => Verdict::Failed(error),
             Err(_) => Verdict::Failed("the call timed out".to_owned()),
         };
         self.report(&verdict);
 
-        let identity = verdict.into_result()?;
-        if !self.settings.cache.is_zero() {
+        let identity = verdict.into_result();
+        if let Some(identity) = identity.as_ref().ok().filter(|_| !self.settings.cache.is_zero()) {
             self.approved.insert(key, (identity.clone(), now + self.settings.cache));
         }
-        Ok(identity)
+        Answer { identity, may_blame_cookies }
     }
 
     async fn call(&self, head: &Parts, mut headers: HeaderMap) -> Result<Response<Bytes>, String> {

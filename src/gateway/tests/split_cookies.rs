@@ -152,8 +152,8 @@ async fn forward_auth_turns_to_the_pieces_after_a_refusal_but_not_after_a_failur
 #[tokio::test]
 async fn only_a_lasting_answer_to_the_pieces_lets_a_request_run() {
     let request = format!("{ALICE}\r\n{}", counted("alice"));
-    let lasting = [200, 302, 400, 401, 403, 413, 431].map(|status| (status, EXECUTED));
-    let passing = [(404, (503, false)), (429, (429, false)), (500, (503, false))];
+    let lasting = [200, 302, 400, 401, 403, 404, 413, 431].map(|status| (status, EXECUTED));
+    let passing = [(408, (503, false)), (429, (429, false)), (503, (503, false))];
     for (status, expected) in lasting.into_iter().chain(passing) {
         let endpoint = Stub::scripted([approve("alice"), reply(status, "", "")]).await;
         let (served, _api) = start(&forward(&endpoint, "timeout = '30s'")).await;

@@ -135,7 +135,7 @@ fn failed_call_with_the_pieces_is_retryable_and_leaves_no_trace() {
 }
 
 #[test]
-fn older_owin_never_gets_its_marker_without_the_pieces() {
+fn exception_of_older_owin_on_its_marker_is_no_failure() {
     run(async {
         let (cluster, upstream) = with_forward_auth(|head| match head.split_once("sessionidC2=") {
             Some((_, rest)) => verdict(200, &rest[..3]),
@@ -150,5 +150,46 @@ fn older_owin_never_gets_its_marker_without_the_pieces() {
             assert_eq!((got.status.as_u16(), got.is_replay()), (201, is_replay), "{got:?}");
         }
         assert_eq!(upstream.ledger().len(), 2);
+    });
+}
+
+/// With `customErrors`, ASP.NET turns the exception into a redirect. The basket alone names a guest.
+#[test]
+fn owin_user_is_not_named_after_a_basket_if_the_marker_is_refused() {
+    run(async {
+        let (cluster, upstream) = with_forward_auth(|head| match head.contains("chunks:2") {
+            true if head.contains("sessionidC2=") => verdict(200, "ann"),
+            true => verdict(302, ""),
+            false => verdict(200, "guest"),
+        })
+        .await;
+        for (session, is_replay) in [("old", false), ("renewed", true)] {
+            let cookies =
+                format!("basket=7; sessionid=chunks:2; sessionidC1=x; sessionidC2={session}");
+            let got = post(cluster.gateway(0), "/orders", &[("cookie", &cookies)]).await;
+            assert_eq!((got.status.as_u16(), got.is_replay()), (201, is_replay), "{got:?}");
+        }
+        assert_eq!(upstream.executions("k"), 1);
+    });
+}
+
+#[test]
+fn lasting_error_with_the_pieces_does_not_refuse_a_caller_who_has_a_header() {
+    run(async {
+        let (cluster, _upstream) =
+            with_forward_auth(|head| match head.split_once("sessionidC1=") {
+                Some((_, rest)) => verdict(rest[..3].parse().unwrap(), ""),
+                None => verdict(200, &head.split_once("Token ").unwrap().1[..3]),
+            })
+            .await;
+        for status in [404, 431, 500, 502] {
+            let token = format!("Token {status}");
+            let cookies = format!("sessionid=chunks-2; sessionidC1={status}; sessionidC2=x");
+            let headers = [("authorization", &*token), ("cookie", &cookies)];
+            for is_replay in [false, true] {
+                let got = post(cluster.gateway(0), "/orders", &headers).await;
+                assert_eq!((got.status.as_u16(), got.is_replay()), (201, is_replay), "{got:?}");
+            }
+        }
     });
 }
