@@ -287,7 +287,7 @@ impl ClaimInput {
 
     fn unbound_digest(&self, rules: &Rules, protocol: Protocol, escapes: Escapes) -> RequestDigest {
         let named = match escapes {
-            Escapes::AsSent => None,
+            Escapes::AsSent | Escapes::NormalizedInQuery => None,
             Escapes::Normalized => self.content.with_named_surrogates(protocol),
         };
         match named.as_ref().unwrap_or(&self.content) {
@@ -298,7 +298,9 @@ impl ClaimInput {
             ClaimContent::Request(request) => request.with_parts(rules, protocol, |parts| {
                 let respelled = match escapes {
                     Escapes::AsSent => None,
-                    Escapes::Normalized => escapes::normalized(parts.target),
+                    Escapes::Normalized | Escapes::NormalizedInQuery => {
+                        escapes::normalized(parts.target)
+                    }
                 };
                 let target = respelled.as_deref().unwrap_or(parts.target);
                 let input =

@@ -18,6 +18,8 @@ const SEPARATORS: [char; 2] = ['&', ';'];
 pub(super) enum Escapes {
     AsSent,
     Normalized,
+    /// The form of the second digests that 0.12.0 has stored.
+    NormalizedInQuery,
 }
 
 /// The target with the usual escapes in its query, or `None` if it has those already.

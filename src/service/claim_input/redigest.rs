@@ -74,10 +74,11 @@ impl ClaimInput {
     /// This request's digest with the fingerprint of `stored`, if the two requests have the same
     /// second digest.
     fn with_stored_escapes(&self, stored: &RequestDigest) -> Option<RequestDigest> {
-        let mut digest = self.digest_like(stored, Escapes::Normalized);
-        if digest.fingerprint != normalized_fingerprint(stored) {
-            return None;
-        }
+        let usual = normalized_fingerprint(stored);
+        let query_only = self.has_unpaired_surrogate().then_some(Escapes::NormalizedInQuery);
+        let forms = [Escapes::Normalized].into_iter().chain(query_only);
+        let mut digests = forms.map(|escapes| self.digest_like(stored, escapes));
+        let mut digest = digests.find(|digest| digest.fingerprint == usual)?;
         digest.fingerprint = stored.fingerprint;
         Some(digest)
     }

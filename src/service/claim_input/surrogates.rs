@@ -2,10 +2,11 @@
 //!
 //! Their fingerprint covers their bytes, including those that change with each attempt, such as the
 //! ID of a JSON-RPC call. Fingerprints are stored and cannot change, so the second digest that a
-//! record keeps for [escapes](super::escapes) also covers the body with its surrogates named.
+//! record keeps for [escapes] also covers the body with its surrogates named.
 
 use protocol::internal::RequestDigest;
 
+use super::escapes;
 use super::{ClaimContent, ClaimInput, HttpRequest, normalized_fingerprint};
 use crate::net::body::decompress::Content;
 use crate::net::surrogates;
@@ -25,6 +26,14 @@ impl ClaimContent {
             Self::Opaque(_) => None,
         }
     }
+
+    /// Whether the query alone may have given a record of 0.12.0 its second digest.
+    fn has_escaped_query(&self) -> bool {
+        let Self::Request(request) = self else { return false };
+        let usual = escapes::normalized(request.compared_target());
+        let usual = usual.as_deref().unwrap_or(request.compared_target());
+        usual.split_once('?').is_some_and(|(_, query)| query.contains(['%', '+']))
+    }
 }
 
 impl ClaimInput {
@@ -32,9 +41,11 @@ impl ClaimInput {
         self.content.with_named_surrogates(self.protocol).is_some()
     }
 
-    /// The `key-reused` error, if `stored` has no second digest and so may be this very request.
+    /// The `key-reused` error, unless `stored` is known to have a digest with named surrogates.
     pub(super) fn unproven_by_bytes(&self, stored: &RequestDigest) -> Option<Problem> {
-        if normalized_fingerprint(stored) != stored.fingerprint || !self.has_unpaired_surrogate() {
+        let is_compared = normalized_fingerprint(stored) != stored.fingerprint
+            && !self.content.has_escaped_query();
+        if is_compared || !self.has_unpaired_surrogate() {
             return None;
         }
         let detail = "this key was already used, and the unpaired surrogate in this request \

@@ -35,7 +35,8 @@ fn mcp_call_is_replayed_under_a_new_id() {
     run(async {
         let reply = r#"{"jsonrpc":"2.0","id":1,"result":{"content":[]}}"#;
         let (cluster, api) = start("profile = 'json-rpc'", reply).await;
-        for (key, path) in [("plain", "/orders"), ("query", "/orders?tools=a,b")] {
+        let cases = [("plain", "/orders", "no"), ("query", "/orders?tools=a,b", "unknown")];
+        for (key, path, executed) in cases {
             let call = async |id: u32, text: &str| -> Value {
                 let meta = format!(r#""_meta":{{"progressToken":{id}}}"#);
                 let params = format!(r#"{{"name":"pay","arguments":{{"note":"{text}"}},{meta}}}"#);
@@ -48,9 +49,12 @@ fn mcp_call_is_replayed_under_a_new_id() {
             let retry = call(2, r"cut \uD83D").await;
             assert!(retry["id"] == 2 && retry["result"].is_object(), "{retry}");
 
-            for other in [r"cut \ud83e", r"cut \ufffd", r"cut \\ud83d", r"cup \ud83d", "cut "] {
+            let halves = [r"cut \ud83e", r"cup \ud83d"].map(|other| (other, executed));
+            let texts = [r"cut \ufffd", r"cut \\ud83d", "cut "].map(|other| (other, "no"));
+            for (other, executed) in halves.into_iter().chain(texts) {
                 let refusal = &call(3, other).await["error"]["data"];
-                assert!(refusal["code"] == "key-reused" && refusal["executed"] == "no", "{other}");
+                assert_eq!(refusal["code"], "key-reused", "{other}");
+                assert_eq!(refusal["executed"], executed, "{other}");
             }
             assert_eq!(api.executions(key), 1);
         }
