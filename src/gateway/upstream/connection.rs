@@ -44,7 +44,9 @@ pub(crate) struct Connection {
     pub(super) pooled: bool,
     /// Resolves when the server closes it. It is taken at the end of the first response.
     pub(super) server_close: Option<oneshot::Receiver<()>>,
-    /// The task that has taken it, until the second response.
+    /// The `Host` of its first request, for a test of reuse.
+    pub(super) first_host: Option<HeaderValue>,
+    /// The task that has taken `server_close`, until the second response.
     pub(super) close_watch: Option<AbortHandle>,
     /// How long it may stay idle after the current response.
     pub(super) keep_alive: Duration,
@@ -129,6 +131,7 @@ impl Connection {
                 self.note_reuse();
                 self.keep_alive = keep_alive(&response).min(idle_max);
                 self.replica.rewrite.response(response.headers_mut(), host.as_ref());
+                self.first_host = host.filter(|_| self.server_close.is_some());
                 if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                     let mut tunnel = Tunnel::new(hyper::upgrade::on(&mut response));
                     tunnel.hold((self.checkout.take(), Arc::clone(&self.socket)));
@@ -189,6 +192,7 @@ impl Connection {
         let mut request = Request::new(Body::empty());
         *request.method_mut() = Method::OPTIONS;
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static("oncegate-reuse-check"));
+        request.headers_mut().extend(self.first_host.take().map(|host| (HOST, host)));
         self.replica.rewrite.request(&mut request);
         self.watch.arm(None);
         self.sender.is_ready().await && self.sender.send(request).await.is_ok()
@@ -235,7 +239,7 @@ impl Connection {
             let closes = Arc::clone(&self.replica.early_closes);
             if !closes.allow_reuse() {
                 self.checkout = None;
-                closes.test(self.answers_again());
+                closes.test(server_close, self.answers_again());
                 return;
             }
             self.close_watch = Some(closes.watch(server_close, self.keep_alive));

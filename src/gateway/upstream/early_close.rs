@@ -7,11 +7,11 @@
 //!
 //! A server with a short idle timeout looks the same as one that is slow to close. Only a second
 //! response tells them apart, so the gateway then tests one connection at a time with a request of
-//! its own.
+//! its own. Some servers drop such a request, so after a failed test it watches one instead.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, oneshot};
@@ -41,6 +41,8 @@ pub(super) struct EarlyCloses {
     in_a_row: AtomicU32,
     /// Its only permit belongs to the running test.
     testing: Arc<Semaphore>,
+    /// Whether the latest test sent a request, and got no response.
+    was_unanswered: AtomicBool,
     log: LogLimit,
 }
 
@@ -50,6 +52,7 @@ impl EarlyCloses {
             replica,
             in_a_row: AtomicU32::new(0),
             testing: Arc::new(Semaphore::new(1)),
+            was_unanswered: AtomicBool::new(false),
             log: LogLimit::new(),
         })
     }
@@ -78,17 +81,26 @@ impl EarlyCloses {
         task.abort_handle()
     }
 
-    /// Resumes reuse if `answers_again` is true. Drops that future if another test is running.
+    /// Resumes reuse if `answers_again` is true. That future owns the connection, and is dropped
+    /// if another test is running.
     pub(super) fn test(
         self: &Arc<Self>,
+        server_close: oneshot::Receiver<()>,
         answers_again: impl Future<Output = bool> + Send + 'static,
     ) {
         let Ok(permit) = Arc::clone(&self.testing).try_acquire_owned() else { return };
         let closes = Arc::clone(self);
         tokio::spawn(async move {
-            match timeout(TEST_TIME, answers_again).await {
-                Ok(true) => closes.served_again(),
-                Ok(false) | Err(_) => closes.confirm(),
+            if closes.was_unanswered.swap(false, Relaxed) {
+                if timeout(WATCH_TIME, server_close).await.is_err() {
+                    // The server may only be slow to close, so one early close ends reuse again.
+                    closes.in_a_row.store(IN_A_ROW - 1, Relaxed);
+                }
+            } else if timeout(TEST_TIME, answers_again).await == Ok(true) {
+                closes.served_again();
+            } else {
+                closes.was_unanswered.store(true, Relaxed);
+                closes.confirm();
             }
             drop(permit);
         });
@@ -138,6 +150,20 @@ mod tests {
         closes.allow_reuse()
     }
 
+    async fn without_reuse() -> Arc<EarlyCloses> {
+        let closes = EarlyCloses::new(String::new());
+        for _ in 0..IN_A_ROW {
+            watch(&closes, 1, 1500).await;
+        }
+        closes
+    }
+
+    fn closed() -> oneshot::Receiver<()> {
+        let (close, server_close) = oneshot::channel();
+        close.send(()).unwrap();
+        server_close
+    }
+
     #[tokio::test(start_paused = true)]
     async fn only_closes_in_a_row_stop_reuse_and_a_slow_close_does_not_resume_it() {
         let closes = EarlyCloses::new(String::new());
@@ -148,21 +174,31 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_test_runs_at_a_time_and_only_a_response_resumes_reuse() {
-        let closes = EarlyCloses::new(String::new());
-        for _ in 0..IN_A_ROW {
-            watch(&closes, 1, 1500).await;
-        }
-        closes.test(pending());
-        closes.test(ready(true));
+    async fn one_test_runs_at_a_time_and_a_response_resumes_reuse() {
+        let closes = without_reuse().await;
+        closes.test(closed(), pending());
+        closes.test(closed(), ready(true));
         sleep(2 * TEST_TIME).await;
         assert!(!closes.allow_reuse());
 
-        for answers in [false, true] {
-            closes.test(ready(answers));
+        // The first of these is only watched.
+        for allows_reuse in [false, true] {
+            closes.test(closed(), ready(true));
             sleep(WATCH_TIME).await;
-            assert_eq!(closes.allow_reuse(), answers);
+            assert_eq!(closes.allow_reuse(), allows_reuse);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn server_that_drops_the_test_request_is_reused_once_a_connection_stays_open() {
+        let closes = without_reuse().await;
+        for allows_reuse in [false, true] {
+            let (_open, server_close) = oneshot::channel();
+            closes.test(server_close, ready(false));
+            sleep(2 * WATCH_TIME).await;
+            assert_eq!(closes.allow_reuse(), allows_reuse);
+        }
+        assert!(!watch(&closes, 1, 1500).await);
     }
 
     #[tokio::test(start_paused = true)]

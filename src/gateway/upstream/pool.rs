@@ -204,6 +204,7 @@ impl Pool {
             probe: None,
             pooled: false,
             server_close,
+            first_host: None,
             close_watch: None,
             keep_alive: Duration::ZERO,
             reuse_until: reuse_deadline(&replica.host.name),
