@@ -25,6 +25,7 @@ mod passthrough;
 mod pipeline;
 mod prefix;
 mod prepare;
+mod read_ahead;
 mod refresh;
 mod request;
 mod response;

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::body_digest::BodyDigester;
+use super::read_ahead::read_ahead;
 use super::upstream::Reply;
 
 /// A buffered prefix followed by the rest of the upstream body.
@@ -49,7 +50,7 @@ impl StreamingBody {
 
     /// Converts to a response body.
     pub(crate) fn into_body(self) -> Body {
-        Body::new(self)
+        if self.reply.is_some() { read_ahead(Body::new(self)) } else { Body::new(self) }
     }
 }
 
