@@ -17,6 +17,8 @@ EDITS = (
     (r"^backend region\n(?: .*\n)*", ""),
     (r"^.*\bprobe\b.*\n", ""),
     (r"^.* del-header X-(?:Tenant|Gateway-Secret|User)\n", ""),
+    (r"^ *maxconn .*\n", ""),
+    (r"^.*\btxn\.keyed\b.*\n", ""),
     (r" backup inter \w+", ""),
     (r"here-1 10\.0\.1\.11", "node-1 $HOST1"),
     (r"here-2 10\.0\.1\.12", "node-2 $HOST2"),
