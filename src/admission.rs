@@ -20,12 +20,14 @@
 //! | Memory for the response | The process is near its limit | Waits | `intake` |
 //!
 //! `holder` says to whom a request is charged, `shares` divides a resource among those holders,
-//! and `usage` shows the result to operators.
+//! and `usage` shows the result to operators. The `overdue` executions give way before a request is
+//! refused for a slot.
 
 mod budget;
 mod headroom;
 mod holder;
 mod intake;
+mod overdue;
 mod resident;
 mod resource;
 mod shares;

@@ -119,8 +119,14 @@ pub const OUTDATED_CLUSTERS: u16 = 19;
 /// Processes without peer certificates encrypt their connections, and refuse plaintext.
 pub(crate) const ENCRYPTED_PEERS: u16 = 19;
 
+/// Adds the time for which a gateway waits for a late response.
+pub const LATE_RESPONSES: u16 = 20;
+
+/// Adds lookups by a unique reference or a route's parameter, and their ambiguous results.
+pub const UNIQUE_REFERENCES: u16 = 20;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = PINNED_JOURNALS;
+pub const SUPPORTED: u16 = LATE_RESPONSES;
 
 /// The active version as one process knows it. Clones share it.
 #[derive(Clone, Default)]

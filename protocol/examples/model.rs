@@ -20,10 +20,10 @@ use std::time::Duration;
 use model::config::Config;
 use model::runs::{
     CALM, CRASH, DUPLICATE, EARLY, EARLY_OPERATOR, EARLY_RECONCILE, EARLY_RENEWAL, EARLY_RESTORE,
-    EARLY_TAKEOVER, EXPIRE, EXPIRE_OPERATOR, FORGET, LOSS, NAP, OPERATOR, OTHER_BODY, PATIENT,
-    RECLAIM, RECLAIM_LOSS, RECONCILE, RECONCILE_RACE, REFUSAL, RENEWAL, RENEWAL_LOSS, REPLICA,
-    RESTORE, RESTORE_END, RESTORE_TAKEOVER, RETENTION, SKEW, SKEW_LOSS, SLOW, TAKEOVER,
-    TAKEOVER_CRASH, TAKEOVER_LOSS, THREE, injected,
+    EARLY_TAKEOVER, EXPIRE, EXPIRE_OPERATOR, FORGET, LISTEN_LOSS, LISTEN_RECONCILE, LISTEN_SKEW,
+    LOSS, NAP, OPERATOR, OTHER_BODY, PATIENT, RECLAIM, RECLAIM_LOSS, RECONCILE, RECONCILE_RACE,
+    REFUSAL, RENEWAL, RENEWAL_LOSS, REPLICA, RESTORE, RESTORE_END, RESTORE_TAKEOVER, RETENTION,
+    SKEW, SKEW_LOSS, SLOW, TAKEOVER, TAKEOVER_CRASH, TAKEOVER_LOSS, THREE, injected,
 };
 use model::variant::Variant;
 use naming_model::config as naming;
@@ -77,6 +77,9 @@ const LARGE: &[Config] = &[
     Config { name: "restore, three", requests: &[0, 0, 0], losses: 1, ..RESTORE },
     Config { name: "restore, end of quarantine", losses: 1, ..RESTORE_END },
     Config { name: "restore, takeover", losses: 1, crashes: 1, ..RESTORE_TAKEOVER },
+    Config { crashes: 1, naps: 1, ..LISTEN_LOSS },
+    Config { losses: 1, ..LISTEN_SKEW },
+    Config { losses: 1, ..LISTEN_RECONCILE },
     Config { losses: 1, ..EARLY },
     Config { delays: 1, ..EARLY_OPERATOR },
     Config { delays: 1, ..EARLY_RECONCILE },

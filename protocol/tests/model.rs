@@ -8,6 +8,8 @@
     reason = "a test that cannot go on has failed, and says so"
 )]
 
+#[path = "model/attribution.rs"]
+mod attribution;
 #[path = "model/lineage.rs"]
 mod lineage;
 #[path = "model/mod.rs"]
@@ -108,6 +110,11 @@ every_rule_holds_in! {
     a_world_that_is_restored: RESTORE,
     a_world_whose_quarantine_ends: RESTORE_END,
     a_world_with_takeover_that_is_restored: RESTORE_TAKEOVER,
+    late_responses_with_an_operator: LISTEN,
+    late_responses_with_lost_replies: LISTEN_LOSS,
+    late_responses_with_skewed_clocks: LISTEN_SKEW,
+    late_responses_with_a_reconciler: LISTEN_RECONCILE,
+    late_responses_with_a_restore: LISTEN_RESTORE,
     early_responses_with_crashes: EARLY,
     early_responses_with_an_operator: EARLY_OPERATOR,
     early_responses_with_a_reconciler: EARLY_RECONCILE,
@@ -150,4 +157,6 @@ the_model_finds! {
     an_early_response_with_takeover: EarlyWithTakeover,
     an_unknown_outcome_that_expires_before_the_drain: ExpiresUndrained,
     an_unknown_outcome_that_expires_before_its_retention: ExpiresUnretained,
+    a_record_that_does_not_know_that_its_gateway_listens: ListensUnrecorded,
+    a_gateway_that_listens_on_after_its_cluster_is_lost: ListensPastRestore,
 }

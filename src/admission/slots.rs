@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use metrics::{Gauge, gauge};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::overdue::Overdue;
 use super::shares::{Excess, FairShares, Share};
 use super::usage::Usage;
 use super::{Holder, Resource};
@@ -70,8 +71,7 @@ const OVERLOADED: &str = "the gateway is overloaded; nothing was executed";
 /// would fail then anyway.
 pub(crate) struct ExecutionSlots {
     slots: Arc<FairShares>,
-    /// The executions that only settle an abandoned claim.
-    settling: Arc<AtomicUsize>,
+    idle: Arc<IdleExecutions>,
     /// The executions that wait to start.
     queue: Arc<FairShares>,
     /// The front of the queue for `starts`.
@@ -83,6 +83,14 @@ pub(crate) struct ExecutionSlots {
     recent: Mutex<RecentTenants>,
     /// The accounts that have just exceeded their shares.
     refused_at: Mutex<BTreeMap<u64, Instant>>,
+}
+
+/// The executions for which no client waits, and which have no outcome to store.
+#[derive(Default)]
+struct IdleExecutions {
+    /// How many only settle an abandoned claim.
+    settling: AtomicUsize,
+    overdue: Overdue,
 }
 
 #[derive(Default)]
@@ -99,8 +107,8 @@ pub(crate) struct Refusal {
 
 /// Holds an execution slot.
 pub(crate) struct InFlight {
-    _slot: Share,
-    settling: Arc<AtomicUsize>,
+    slot: Mutex<Share>,
+    idle: Arc<IdleExecutions>,
     is_settling: AtomicBool,
 }
 
@@ -108,7 +116,7 @@ impl ExecutionSlots {
     pub(crate) fn new(total: usize) -> Self {
         Self {
             slots: FairShares::new(total),
-            settling: Arc::default(),
+            idle: Arc::default(),
             queue: FairShares::new(QUEUE_MAX),
             places: Semaphore::new(OVERLOADED_QUEUE),
             starts: Semaphore::new(STARTS_PER_PASS),
@@ -138,12 +146,16 @@ impl ExecutionSlots {
     pub(crate) async fn acquire(&self, holder: &Arc<Holder>) -> Result<InFlight, Refusal> {
         self.note(holder);
         let mut share = self.slots.share(Some(holder));
-        share.grow(1, 0).map_err(|excess| {
-            let who = excess.subject();
-            let reason = format!("{who} has too many executions in flight; nothing was executed");
-            self.overflow(holder, excess, &reason)
-        })?;
-        let slot = InFlight::new(share, Arc::clone(&self.settling));
+        while let Err(excess) = share.grow(1, 0) {
+            let account = (excess != Excess::Process).then(|| account_in(excess, holder));
+            if !self.idle.overdue.give_way(account) {
+                let who = excess.subject();
+                let reason =
+                    format!("{who} has too many executions in flight; nothing was executed");
+                return Err(self.overflow(holder, excess, &reason));
+            }
+        }
+        let slot = InFlight::new(share, Arc::clone(&self.idle));
 
         if self.is_paced(holder) {
             let _place = Box::pin(self.wait_for_place(holder)).await?;
@@ -192,16 +204,22 @@ impl ExecutionSlots {
         self.slots.usage(Resource::Executions)
     }
 
-    /// Waits until no execution is in flight.
+    /// Ends the oldest wait for a late response among the holder's like, whose request holds memory.
+    pub(crate) fn give_memory_up(&self, holder: &Holder) {
+        self.idle.overdue.give_way(Some(holder.crowd()));
+    }
+
+    /// Waits until no execution is in flight. None waits for a late response meanwhile.
     pub(crate) async fn drained(&self) {
         while self.in_flight() > 0 {
+            self.idle.overdue.end_all();
             sleep(DRAIN_POLL).await;
         }
     }
 
     /// Whether every execution in flight only settles an abandoned claim.
     pub(crate) fn are_all_settling(&self) -> bool {
-        self.in_flight() <= self.settling.load(Relaxed)
+        self.in_flight() <= self.idle.settling.load(Relaxed)
     }
 
     /// Whether requests are refused while the processor is saturated.
@@ -232,11 +250,7 @@ impl ExecutionSlots {
     fn overflow(&self, holder: &Holder, excess: Excess, reason: &str) -> Refusal {
         // A holder that is not paced is not shed either, which keeps this map small.
         if self.is_paced(holder) {
-            let account = match excess {
-                Excess::Caller => holder.digests.caller,
-                Excess::Route => holder.digests.route,
-                Excess::Ordinary | Excess::Tenant | Excess::Process => holder.crowd(),
-            };
+            let account = account_in(excess, holder);
             let mut refused_at = self.refused_at.lock().expect("no holder panics");
             if refused_at.insert(account, Instant::now()).is_none() {
                 refused_at.retain(|_, at| at.elapsed() < OVERLOADED_FOR);
@@ -266,23 +280,38 @@ impl ExecutionSlots {
     pub(crate) fn occupy(&self, count: usize) -> InFlight {
         let mut share = self.slots.share(None);
         share.grow(count, 0).expect("the slots are free");
-        InFlight::new(share, Arc::clone(&self.settling))
+        InFlight::new(share, Arc::clone(&self.idle))
     }
 }
 
 impl InFlight {
-    fn new(slot: Share, settling: Arc<AtomicUsize>) -> Self {
+    fn new(slot: Share, idle: Arc<IdleExecutions>) -> Self {
         cached!(Gauge, gauge!(IN_FLIGHT)).increment(1);
-        Self { _slot: slot, settling, is_settling: AtomicBool::new(false) }
+        Self { slot: Mutex::new(slot), idle, is_settling: AtomicBool::new(false) }
+    }
+
+    /// Declares that the execution only waits for a late response, until the receiver is dropped.
+    /// That resolves when it must stop waiting.
+    pub(crate) fn wait_overdue(self: &Arc<Self>) -> oneshot::Receiver<()> {
+        self.idle.overdue.join(self)
+    }
+
+    pub(super) fn is_charged_to(&self, account: u64) -> bool {
+        let slot = self.slot.lock().expect("no holder panics");
+        slot.holder.as_ref().is_some_and(|holder| holder.accounts().contains(&account))
+    }
+
+    pub(super) fn vacate(&self) {
+        self.slot.lock().expect("no holder panics").shrink_to(0);
     }
 
     /// Sets whether the execution only settles an abandoned claim.
     pub(crate) fn set_settling(&self, is_settling: bool) {
         let was_settling = self.is_settling.swap(is_settling, Relaxed);
         if is_settling && !was_settling {
-            self.settling.fetch_add(1, Relaxed);
+            self.idle.settling.fetch_add(1, Relaxed);
         } else if was_settling && !is_settling {
-            self.settling.fetch_sub(1, Relaxed);
+            self.idle.settling.fetch_sub(1, Relaxed);
         }
     }
 }
@@ -291,6 +320,15 @@ impl Drop for InFlight {
     fn drop(&mut self) {
         self.set_settling(false);
         cached!(Gauge, gauge!(IN_FLIGHT)).decrement(1);
+    }
+}
+
+/// The holder's account that has too much.
+fn account_in(excess: Excess, holder: &Holder) -> u64 {
+    match excess {
+        Excess::Caller => holder.digests.caller,
+        Excess::Route => holder.digests.route,
+        Excess::Ordinary | Excess::Tenant | Excess::Process => holder.crowd(),
     }
 }
 

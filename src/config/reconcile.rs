@@ -31,6 +31,7 @@ use self::template::Usage;
 pub(crate) use self::template::{Placeholder, Template};
 use super::operation::references::Reference;
 use super::operation::scope_by::{Field, Source, one_member};
+use super::route::{PathParameter, Route};
 use super::syntax::section::Section;
 
 const SECOND: Millis = Millis::from_secs(1);
@@ -47,6 +48,8 @@ pub(crate) struct Reconcile {
     pub(crate) not_found: Vec<Condition>,
     pub(crate) not_found_status: Vec<u16>,
     pub(crate) response: ResponseMapping,
+    /// The user's declaration that a reference of the lookup is paid at most once.
+    pub(crate) is_unique: bool,
     /// `None` if keys are never released.
     pub(crate) release: Option<ReleasePolicy>,
     /// Lookups per second on each node, and also the most that may be in flight.
@@ -57,7 +60,7 @@ pub(crate) struct Reconcile {
     pub(crate) timeout: Millis,
     /// Older requests are left to an operator, because the API may have forgotten them.
     pub(crate) max_age: Millis,
-    /// The operation's references, which placeholders may name.
+    /// The operation's references and its route's parameters, which placeholders may name.
     references: Vec<Reference>,
 }
 
@@ -72,6 +75,8 @@ pub(crate) struct LookupRequest {
 /// Builds the stored response from the lookup's.
 #[derive(Debug, PartialEq)]
 pub(crate) struct ResponseMapping {
+    /// False without a `response` table. Only the status is then stored.
+    pub(crate) is_given: bool,
     pub(crate) status: StatusMapping,
     pub(crate) headers: Vec<(HeaderName, Template)>,
     pub(crate) body: BodyMapping,
@@ -91,7 +96,7 @@ impl Reconcile {
         self.source(placeholder)?.field()
     }
 
-    /// Like [`Self::field`], but includes protobuf fields.
+    /// Like [`Self::field`], but includes protobuf fields and route parameters.
     fn source(&self, placeholder: &Placeholder) -> Option<&Source> {
         let Placeholder::Reference(name) = placeholder else { return None };
         self.references.iter().find(|it| it.name == *name).map(|it| &it.field)
@@ -99,7 +104,24 @@ impl Reconcile {
 
     /// Whether the lookup sends a reference.
     pub(crate) fn sends_reference(&self) -> bool {
-        self.request.placeholders().any(|it| self.source(it).is_some())
+        let mut sources = self.request.placeholders().filter_map(|it| self.source(it));
+        sources.any(|source| !matches!(source, Source::Path(_)))
+    }
+
+    /// The route's parameters, each with the name of its placeholder.
+    pub(crate) fn parameters(&self) -> impl Iterator<Item = (&str, &PathParameter)> {
+        self.references.iter().filter_map(|reference| match &reference.field {
+            Source::Path(parameter) => Some((&*reference.name, parameter)),
+            _ => None,
+        })
+    }
+
+    /// Whether any placeholder names a route's parameter.
+    pub(crate) fn names_parameter(&self) -> bool {
+        let stored = self.response.headers.iter().flat_map(|(_, value)| value.placeholders());
+        let tested = self.found.iter().chain(&self.not_found).flat_map(Condition::placeholders);
+        let mut all = self.request.placeholders().chain(stored).chain(tested);
+        all.any(|it| matches!(self.source(it), Some(Source::Path(_))))
     }
 
     /// Whether the lookup finds a request whichever generation and attempt executed it, if the API
@@ -133,6 +155,7 @@ pub(super) fn read(operation: &Section<'_>, references: &[Reference]) -> Option<
         return None;
     }
     own(operation, "reconcile")?;
+    let references = &[references, &route_parameters(operation)].concat();
     let predicate = |name| {
         entries(&section, name, |pointer, value| Condition::parse(pointer, value, references))
     };
@@ -148,6 +171,7 @@ pub(super) fn read(operation: &Section<'_>, references: &[Reference]) -> Option<
     let rate = number("rate", 1..=100).unwrap_or(10);
     let timeout = duration("timeout", SECOND.times(60)).unwrap_or(SECOND.times(10));
     let max_age = duration("max_age", YEAR).unwrap_or(MAX_AGE);
+    let is_unique = section.flag("unique").is_some_and(|it| it.value);
     section.finish();
     if release.is_some() && !section.has("not_found") && !section.has("not_found_status") {
         section.wrong_value("release_after", "needs \"not_found\" or \"not_found_status\"");
@@ -164,6 +188,7 @@ pub(super) fn read(operation: &Section<'_>, references: &[Reference]) -> Option<
         not_found,
         not_found_status,
         response,
+        is_unique,
         release,
         rate,
         has_own_rate: section.has("rate"),
@@ -171,6 +196,16 @@ pub(super) fn read(operation: &Section<'_>, references: &[Reference]) -> Option<
         max_age,
         references: references.to_vec(),
     }))
+}
+
+/// The parameters of the operation's route, under the names that `scope_by` has for them.
+fn route_parameters(operation: &Section<'_>) -> Vec<Reference> {
+    let route = operation.own_text("match").and_then(|it| Route::parse(it.value).ok());
+    let reference = |parameter: PathParameter| Reference {
+        name: format!("path:{}", parameter.name),
+        field: Source::Path(parameter),
+    };
+    route.iter().flat_map(Route::segment_parameters).map(reference).collect()
 }
 
 /// An error status alone may come from a mistyped URL or a proxy, so it must not release a payment.
@@ -269,6 +304,7 @@ fn not_found_status(section: &Section<'_>) -> Vec<u16> {
 fn response(reconcile: &Section<'_>, references: &[Reference]) -> ResponseMapping {
     let Some(section) = reconcile.table("response") else {
         return ResponseMapping {
+            is_given: false,
             status: StatusMapping::DEFAULT,
             headers: Vec::new(),
             body: BodyMapping::Value(None),
@@ -290,7 +326,7 @@ fn response(reconcile: &Section<'_>, references: &[Reference]) -> ResponseMappin
         BodyMapping::Value(pointer.unwrap_or_default())
     };
     section.finish();
-    ResponseMapping { status, headers, body }
+    ResponseMapping { is_given: true, status, headers, body }
 }
 
 /// Parses each entry of a non-empty table with arbitrary keys, in the order written.

@@ -123,17 +123,25 @@ impl Gateway {
         operation: &OperationSettings,
     ) -> Result<(Bytes, InFlight, Reservation), Problem> {
         let executions = &self.shared.resources.executions;
+        let refusal = |problem: Problem| {
+            if problem.status() != StatusCode::SERVICE_UNAVAILABLE {
+                return Refusal { problem, delay: Duration::ZERO };
+            }
+            executions.give_memory_up(holder);
+            Refusal { problem, delay: OUT_OF_MEMORY_DELAY }
+        };
         let reserve = async {
             executions.shed(holder)?;
-            memory.check_headroom(executions.in_flight(), 0).map_err(unbuffered)?;
+            memory.check_headroom(executions.in_flight(), 0).map_err(refusal)?;
             let limit = self.shared.settings.max_request_body.as_u64();
-            let body =
-                buffer::read(body, limit, memory.for_new_work()).await.map_err(unbuffered)?;
+            let body = buffer::read(body, limit, memory.for_new_work()).await.map_err(refusal)?;
             let slot = executions.acquire(holder).await?;
             // A whole burst can pass the first check before any of it takes memory.
-            memory.check_headroom(executions.in_flight(), body.len()).map_err(unbuffered)?;
+            memory.check_headroom(executions.in_flight(), body.len()).map_err(refusal)?;
             let mut response = memory.for_new_work();
-            response.grow(operation.max_snapshot.as_u64() as usize).map_err(unbuffered)?;
+            response
+                .grow(operation.max_snapshot.as_u64() as usize)
+                .map_err(|it| refusal(it.into()))?;
             Ok((body, slot, response))
         };
         match reserve.await {
@@ -141,10 +149,4 @@ impl Gateway {
             Err(refusal) => Err(executions.pace(refusal).await),
         }
     }
-}
-
-fn unbuffered(error: impl Into<Problem>) -> Refusal {
-    let problem = error.into();
-    let is_exhausted = problem.status() == StatusCode::SERVICE_UNAVAILABLE;
-    Refusal { problem, delay: if is_exhausted { OUT_OF_MEMORY_DELAY } else { Duration::ZERO } }
 }

@@ -72,6 +72,8 @@ pub(crate) struct Job {
     pub(crate) input: Arc<ClaimInput>,
     /// How long the client waits.
     pub(crate) answer_within: Millis,
+    /// Whether a response may complete the key long after its timeout.
+    pub(crate) listens: bool,
     /// When to respond.
     pub(crate) timing: ResponseTiming,
     /// The operation's name, if it resumes.
@@ -117,6 +119,8 @@ struct Driver {
     turn: Option<Arc<Turn>>,
     /// Resolves if the replica of an attempt with a journal stops responding.
     frozen: Option<BoxFuture<()>>,
+    /// Resolves if the wait for a late response must end.
+    overdue: Option<oneshot::Receiver<()>>,
     /// Shared with any task that finishes the response.
     in_flight: Arc<InFlight>,
 }
@@ -160,6 +164,7 @@ impl Job {
             upstream_reply: None,
             turn: None,
             frozen: None,
+            overdue: None,
             in_flight: Arc::new(in_flight),
         });
         Box::pin(async move { driver.drive(outputs).await })
@@ -198,6 +203,7 @@ impl Driver {
                 None => handle(&mut OperationState::default()),
             };
             self.in_flight.set_settling(self.resender.is_only_settling());
+            self.track_listening();
         }
     }
 
@@ -217,16 +223,16 @@ impl Driver {
                 // Behind a TCP proxy, only a new connection can reach another replica.
                 let fresh = fresh || self.is_declined;
                 self.exchange = Exchange::Step(match (&self.operation, attempt_no) {
+                    (None, 1) if upstream.is_suspect && !fresh => {
+                        Box::pin(exchange::connect_unless_down(upstream, &self.job.outgoing))
+                    }
                     (Some(_), 1) => Box::pin(resend::connect_across_restart(upstream, fresh)),
                     (Some(_), 3..) => Box::pin(resend::connect_across_outage(upstream, fresh)),
                     _ => Box::pin(exchange::connect(upstream, fresh)),
                 });
             }
             Action::Send => self.send(),
-            Action::CloseUpstream => {
-                self.job.watch.on_close();
-                (self.exchange, self.frozen, self.upstream_reply) = (Exchange::Idle, None, None);
-            }
+            Action::CloseUpstream => self.close_upstream(),
             Action::Answer(_) if self.stream().is_some() => {}
             // The scheduler only learns whether the request has finished.
             Action::Answer(it) if self.job.claim.is_background() && !resend::is_finished(&it) => {}
@@ -245,6 +251,11 @@ impl Driver {
             Action::Finish => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
+    }
+
+    fn close_upstream(&mut self) {
+        self.job.watch.on_close();
+        (self.exchange, self.frozen, self.upstream_reply) = (Exchange::Idle, None, None);
     }
 
     /// Sends the request. Queueing and scheduling can delay the first byte, so the send deadline is
@@ -510,6 +521,7 @@ impl Driver {
                 self.frozen = None;
                 Input::Frozen
             }
+            Some(_) = OptionFuture::from(self.overdue.as_mut()) => self.stop_listening(),
             () = wake => Input::Attempt(Event::Wake),
         }
     }
@@ -525,6 +537,10 @@ impl Driver {
                 UpstreamEvent::Ready
             }
             ExchangeEvent::Unsent { pooled } => UpstreamEvent::Unsent { pooled },
+            ExchangeEvent::Refused => {
+                self.job.upstream.is_refused = true;
+                UpstreamEvent::Unsent { pooled: false }
+            }
             ExchangeEvent::Broken => UpstreamEvent::Broken,
             ExchangeEvent::LostOnReuse(server) => {
                 self.job.watch.on_lost_on_reuse(server);
@@ -579,6 +595,7 @@ fn pass_on_retry_after(response: &mut Response, pause: Millis) {
     }
 }
 
+mod listening;
 mod promise;
 mod resend;
 mod submission;

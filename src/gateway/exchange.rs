@@ -18,7 +18,9 @@ use super::headers::{self, Attempt, ForwardedKey, ProtectionHeaders};
 use super::metrics;
 use super::store_policy::StorePolicy;
 use super::streaming_body::StreamingBody;
-use super::upstream::{ClosingServer, Connection, Prefixed, Reply, SendError, Upstream};
+use super::upstream::{
+    ClosingServer, Connection, Prefixed, Reply, SendError, Upstream, outage_probe,
+};
 use crate::net::header_case::HeaderCase;
 use crate::net::rpc::{RpcProtocol, trailer_frame};
 use crate::net::tls::is_certificate_rejection;
@@ -68,6 +70,8 @@ impl ClientPresence {
 pub(crate) enum ExchangeEvent {
     /// A connection is ready; nothing was sent.
     Ready(Box<Connection>),
+    /// The request is not sent, because its route is down.
+    Refused,
     /// The request was definitely not sent.
     Unsent {
         /// Whether the connection was reused from the pool.
@@ -126,7 +130,7 @@ impl ExchangeEvent {
     fn label(&self) -> &'static str {
         match self {
             Self::Ready(_) => "ready",
-            Self::Unsent { .. } => "unsent",
+            Self::Refused | Self::Unsent { .. } => "unsent",
             Self::Answered(_) => "answered",
             Self::Broken | Self::LostOnReuse(_) => "broken",
         }
@@ -146,6 +150,20 @@ pub(crate) async fn connect(upstream: Upstream, fresh: bool) -> ExchangeEvent {
             tracing::warn!(%error, "request not sent to the upstream");
             ExchangeEvent::Unsent { pooled: false }
         }
+    }
+}
+
+/// Like [`connect`], for a new key on a route that has just blocked one.
+pub(crate) fn connect_unless_down(
+    mut upstream: Upstream,
+    outgoing: &UpstreamRequest,
+) -> impl Future<Output = ExchangeEvent> + Send + 'static {
+    let probe = outage_probe(&outgoing.target, &outgoing.headers);
+    async move {
+        if upstream.is_refused || !upstream.refuses_suspect(probe).await {
+            return connect(upstream, false).await;
+        }
+        ExchangeEvent::Refused
     }
 }
 
@@ -193,7 +211,7 @@ pub(crate) fn send(
                 Some((status, effect)) => report.responded(status, effect),
                 None => report.unsent(),
             },
-            ExchangeEvent::Unsent { .. } => report.unsent(),
+            ExchangeEvent::Refused | ExchangeEvent::Unsent { .. } => report.unsent(),
             ExchangeEvent::Ready(_) | ExchangeEvent::Broken | ExchangeEvent::LostOnReuse(_) => {
                 drop(report);
             }

@@ -372,6 +372,7 @@ impl Gateway {
             claim,
             input,
             answer_within: operation.max_execution.plus(operation.lease),
+            listens: operation.money,
             timing: matched.settings.timing,
             watch: Watch::new(self.advisor(matched, head).of_caller(&identity.credential)),
             resumes: matched.settings.resume.map(|_| operation.name.clone()),

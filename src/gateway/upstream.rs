@@ -26,6 +26,7 @@ mod send_guard;
 mod sender;
 mod source;
 mod streak;
+mod suspects;
 mod version;
 
 pub(crate) use balancer::Upstream;
@@ -36,3 +37,4 @@ pub(crate) use reply::Reply;
 pub(crate) use reuse::{ClosingServer, is_repeatable};
 pub(crate) use rewrite::Prefixed;
 pub(crate) use source::{Protection, Source};
+pub(crate) use suspects::outage_probe;

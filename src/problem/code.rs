@@ -280,7 +280,7 @@ impl Code {
                  runs only when its client sends it again."
             }
             Self::ResponseNotReplayable => {
-                "The request was executed, but its response was too large or too slow to store. \
+                "The request was executed, but its response is not stored, as when it was too large. \
                  Fetch the result from Location, if present, or look it up in the API."
             }
             Self::ReplayRedirect => {

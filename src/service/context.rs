@@ -12,10 +12,12 @@
 mod collect;
 mod hosts;
 mod refusal;
+mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::collect::Collector;
+pub(crate) use self::stored::{account_headers, names_user};
 
 /// Which parts of a caller's requests are compared. Each includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -216,6 +216,7 @@ impl Encryption {
             | Command::Report { name, .. }
             | Command::Miss { name, .. }
             | Command::Unknown { name, .. }
+            | Command::Listen { name, .. }
             | Command::Withdraw { name, .. }
             | Command::Forget { name, .. }
             | Command::Expire { name } => (name, None),

@@ -47,7 +47,7 @@ use self::endings::{EndedBy, Endings};
 pub(crate) use self::escapes::Escapes;
 pub(crate) use self::held::HeldPayments;
 pub(crate) use self::outlook::{Decider, Outlook, Times};
-pub(crate) use self::sender::is_sender_unproven;
+pub(crate) use self::sender::{is_name_shared, is_sender_unproven};
 use super::backend::Store;
 use crate::config::{Policy, RouteMatch};
 

@@ -152,10 +152,13 @@ pub(crate) async fn try_lookup(
     let targets = Targets::new(policy);
     let target = targets.of_record(name, generation).map(|at| &targets.all[at]);
     let target = target.ok_or("no \"reconcile\" table applies to this request")?;
-    let values = values::Values::of(target, name, generation)?.require_all(target)?;
+    let values = values::Values::of(policy, target, name, generation)?.require_all(target)?;
     let lookup = lookup::Lookup { target: target.clone(), values };
     let response = LookupClient::new(settings.clone()).send(lookup.clone()).await?;
-    Ok(lookup.interpret(&response))
+    Ok(match (lookup.interpret(&response), lookup.values.doubt) {
+        (Ok(Finding::NotFound), Some(doubt)) => Err(doubt),
+        (finding, _) => finding,
+    })
 }
 
 /// Whether a lookup with this `max_age` may decide the record. No other setting affects that.

@@ -157,6 +157,7 @@ impl Path {
             Command::Release { .. }
             | Command::Withdraw { .. }
             | Command::Unknown { .. }
+            | Command::Listen { .. }
             | Command::Report { .. }
             | Command::Miss { .. } => {
                 self.lock().remove(name, Stage::Running);

@@ -63,11 +63,14 @@ pub struct Trail {
     pub lookup: Option<Lookup>,
     /// How many such lookups there were.
     pub lookups: u32,
-    /// Whether the API's latest answer was [inconclusive](LookupResult::Inconclusive), whatever
-    /// errors followed. The request may still be running there.
+    /// Whether the API's latest answer was [inconclusive](LookupResult::Inconclusive) or
+    /// [ambiguous](LookupResult::Ambiguous), whatever errors followed. The request may have run
+    /// there, or still be running.
     pub may_be_pending: bool,
     /// Whether a held generation stays when its shard leaves the quarantine.
     pub outlasts_quarantine: bool,
+    /// For how long after the grant its holder [waits for a late response](super::Command::Listen).
+    pub listens_for: Millis,
 }
 
 /// Makes a generation stand for a tombstone.
@@ -107,6 +110,9 @@ pub enum LookupResult {
     Skipped,
     /// The API reports a decline, but the request may still be running. Needs feature version 8.
     Declined,
+    /// The API has an outcome with the request's values, but it may be that of another request.
+    #[serde(serialize_with = "crate::internal::envelope::unit_since::<20, _>")]
+    Ambiguous,
 }
 
 impl Lookup {
@@ -131,12 +137,13 @@ impl LookupResult {
             Self::Error => "error",
             Self::Skipped => "skipped",
             Self::Declined => "declined",
+            Self::Ambiguous => "ambiguous",
         }
     }
 
     /// Whether more lookups are unlikely to resolve the record.
     pub const fn needs_operator(self) -> bool {
-        matches!(self, Self::Unproven | Self::Skipped)
+        matches!(self, Self::Unproven | Self::Skipped | Self::Ambiguous)
     }
 }
 

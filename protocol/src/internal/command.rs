@@ -123,6 +123,17 @@ pub enum Command {
         /// Why it is unknown. Any cause but `Reported` needs feature version 6.
         cause: Cause,
     },
+    /// Reports a timeout, and for how long the holder keeps its connection to the API open. The
+    /// handler keeps running meanwhile, so the drain period lasts at least that long. The outcome
+    /// is `Unknown`.
+    Listen {
+        /// The record.
+        name: RecordName,
+        /// The grant whose outcome is unknown.
+        grant: Grant,
+        /// The time from the grant until the holder hangs up, or has hung up.
+        span: Millis,
+    },
     /// Resolves an indeterminate record on behalf of an operator.
     Resolve {
         /// The record.
@@ -265,6 +276,7 @@ impl Command {
             | Self::Erase { name, .. }
             | Self::Postpone { name, .. }
             | Self::Unknown { name, .. }
+            | Self::Listen { name, .. }
             | Self::Report { name, .. }
             | Self::Miss { name, .. }
             | Self::Steer { name, .. }

@@ -27,7 +27,7 @@
 //!   `Superseded`. An admitted claim takes over with a new fence and marks the generation
 //!   *tainted*, meaning that an earlier attempt may have executed.
 //! - indeterminate: the holder gets `Spent`. Others get `Indeterminate`, or `InProgress` while the
-//!   reconciler can decide the key.
+//!   holder waits for a late response or the reconciler can decide the key.
 //! - done: the outcome is replayed.
 //! - forgotten: the claim gets `Forgetting`.
 //! - lapsed: the record becomes a tombstone and the claim gets `Superseded`.
@@ -55,6 +55,7 @@
 //! [`Forget`](crate::internal::record::OnUnknown::Forget), the key is freed instead.
 //!
 //! [Withdraw](Command::Withdraw) is a release that applies only while the grant is *provisional*.
+//! [Listen](Command::Listen) is an unknown outcome that also moves the end of the drain period.
 //!
 //! # Journals
 //!
@@ -165,6 +166,7 @@ pub fn decide(context: &Context, record: Option<&Record>, command: &Command) -> 
         Command::Complete { grant, response, .. } => hold::complete(context, row, grant, response),
         Command::Release { grant, .. } => hold::release(context, row, grant),
         Command::Unknown { grant, cause, .. } => hold::unknown(context, row, grant, *cause),
+        Command::Listen { grant, span, .. } => hold::listen(context, row, grant, *span),
         Command::Report { grant, marker, keeps_journal, steps, starts_over, .. } => {
             let remains = resume::Remains::of(*keeps_journal, *starts_over);
             resume::report(context, row, grant, marker, remains, steps.as_deref())

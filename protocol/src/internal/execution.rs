@@ -30,6 +30,7 @@ mod claiming;
 mod deciding;
 mod early;
 mod event;
+mod listening;
 mod renewal;
 pub mod resend;
 mod retry;
@@ -49,6 +50,7 @@ use crate::time::{Millis, Timestamp};
 
 use deciding::{Deciding, OpenUpstream};
 use early::Early;
+use listening::Listening;
 use retry::RetryLoop;
 use running::Running;
 
@@ -78,6 +80,8 @@ pub struct Execution {
     has_heartbeat: bool,
     /// See [`Self::renew_until_stored`].
     renews_until_stored: bool,
+    /// See [`Self::keep_listening`].
+    listening: Option<Listening>,
     /// The number of the next submission or read.
     next_number: u32,
     /// Copies of the claim made so far, over all rounds.
@@ -155,6 +159,7 @@ impl Execution {
             early: Early::Off,
             has_heartbeat: false,
             renews_until_stored: false,
+            listening: None,
             next_number: number,
             copies: 0,
             rounds: 0,
@@ -213,7 +218,9 @@ impl Execution {
             Phase::Connecting(_) => Some(self.send_before()),
             Phase::Running(running) => Some(running.due_at(self.claim.terms.max_execution)),
             Phase::Deciding(deciding) => deciding.due_at(),
-            Phase::Lingering { open, .. } => Some(open.until),
+            Phase::Lingering { open, .. } => {
+                Some(self.asks_again_at(*open).map_or(open.until, |at| at.min(open.until)))
+            }
             Phase::Finished => None,
         };
         [phase, self.response_due_at()].into_iter().flatten().min()

@@ -30,6 +30,7 @@ envelope! { struct Tombstone { watermark, keep_until; 1 @ 8 => history } }
 envelope! { struct Trail {
     indeterminate_since, lookup, lookups, may_be_pending;
     1 @ 8 => outlasts_quarantine,
+    2 @ 20 => listens_for,
 }}
 
 envelope! { struct RecordPolicy {
@@ -117,6 +118,7 @@ envelope! { enum Command {
     16 @ 9 => Postpone { name, fence, obstacle, retry_at },
     20 @ 9 => Steer { name, fence, action },
     21 @ 10 => Miss { name, grant, miss; 1 @ 10 => steps },
+    22 @ 20 => Listen { name, grant, span },
 }}
 
 envelope! { enum Outcome {

@@ -257,7 +257,7 @@ fn traced(generation: &Generation, now: Timestamp, lookup: Option<Lookup>) -> Ge
         let Some(lookup) = lookup.filter(|it| trail.lookup != Some(*it)) else { return };
         (trail.lookup, trail.lookups) = (Some(lookup), trail.lookups.saturating_add(1));
         match lookup.result {
-            LookupResult::Inconclusive => trail.may_be_pending = true,
+            LookupResult::Inconclusive | LookupResult::Ambiguous => trail.may_be_pending = true,
             LookupResult::NotFound | LookupResult::Unproven | LookupResult::Declined => {
                 trail.may_be_pending = false
             }

@@ -138,8 +138,13 @@ impl Request<'_> {
         let scheduled = generation.stored.as_deref().filter(|_| generation.is_scheduled(now));
         let resend_at = scheduled.map(|stored| self.resend_due_at(stored));
 
+        let listens_until = generation.listens_until().filter(|until| is_queued && now < *until);
+
         let next = match (self.refusal(), self.awaited_lookup()) {
             _ if self.is_freed() => Next::new(Reason::Retry, None, Retry::Granted),
+            (Some(_), _) if listens_until.is_some() => {
+                Next::new(Reason::LateResponse, listens_until, Retry::Later)
+            }
             (Some(_), Some(at)) => Next::new(Reason::Lookup, Some(at), Retry::Later),
             (Some(reason), None) => match self.expires_at() {
                 Some(at) => Next::new(Reason::Expires, Some(at), Retry::Refused),

@@ -5,6 +5,8 @@
 //! unforced [`Resolve`](crate::internal::Command::Resolve) with [`Reconciliation::fence`], so a
 //! late completion, an operator or a second reconciler that gets there first wins.
 //!
+//! [`Attribution`] says whether a response is about this request at all.
+//!
 //! The state is not replicated. Losing it in a leader change only delays a release.
 //!
 //! # Rules
@@ -19,6 +21,9 @@
 //! - Release a held key, or a fence of an earlier restore epoch, only by a lookup that finds every
 //!   generation. *Prevents:* the key executed in a generation that the backup lacks.
 
+mod attribution;
+
+pub use self::attribution::{Attribution, Hit, SearchedKey};
 use crate::internal::ReleaseEvidence;
 use crate::internal::command::{ShardPosition, Verdict};
 use crate::internal::record::{Generation, State};
@@ -38,6 +43,8 @@ pub enum Finding {
     /// The request executed, and retries should get this response. Anything but a 2xx is a
     /// decline, which a request that is still running may yet turn into a success.
     Found(StoredResponse),
+    /// The API has an outcome that may be this request's, or another one's.
+    Ambiguous,
     /// The API has no trace of the request.
     NotFound,
     /// The lookup failed, or its response proves neither.
@@ -58,7 +65,10 @@ pub struct ReleasePolicy {
 pub struct Reconciliation {
     fence: Fence,
     granted_at: Timestamp,
+    /// The usual drain period.
     drain: Millis,
+    /// How much longer this one is, because its holder has waited for a late response.
+    overtime: Millis,
     due_at: Timestamp,
     backoff: Millis,
     confirmations: u32,
@@ -99,6 +109,7 @@ impl Generation {
             Some(lookup) => lookup.next_at.filter(|_| !lookup.result.needs_operator())?,
             None => first_at,
         };
+        let next_at = next_at.max(self.listens_until().unwrap_or_default());
         let is_young = now.max(next_at).since(self.first_granted_at) <= max_age;
         (is_young && self.allows_lookup(now)).then_some(next_at)
     }
@@ -108,10 +119,18 @@ impl Reconciliation {
     /// Schedules the first lookup for the end of the drain period. Until then, a request that the
     /// API does not know may still execute.
     pub fn new(generation: &Generation) -> Self {
-        let (granted_at, due_at) = (generation.granted_at, generation.drained_at());
-        let (fence, drain) = (generation.fence, due_at.since(granted_at));
-        let is_held = generation.is_held();
-        Self { fence, granted_at, drain, due_at, backoff: BACKOFF_MIN, confirmations: 0, is_held }
+        let drain = generation.usual_drain();
+        let drained_at = generation.drained_at();
+        Self {
+            fence: generation.fence,
+            granted_at: generation.granted_at,
+            drain,
+            overtime: drained_at.since(generation.granted_at).minus(drain),
+            due_at: drained_at,
+            backoff: BACKOFF_MIN,
+            confirmations: 0,
+            is_held: generation.is_held(),
+        }
     }
 
     /// Makes the first lookup due at once. Before the end of the drain period, only a success
@@ -132,9 +151,10 @@ impl Reconciliation {
     }
 
     /// Whether both are about the same grant. A clock step moves a grant and restarts its drain
-    /// period, which voids the progress.
+    /// period, and a holder that listens moves its end. Either voids the progress.
     pub fn has_same_grant(&self, other: &Self) -> bool {
-        (self.fence, self.granted_at) == (other.fence, other.granted_at)
+        (self.fence, self.granted_at, self.overtime)
+            == (other.fence, other.granted_at, other.overtime)
     }
 
     /// The shard time of the next lookup.
@@ -180,7 +200,7 @@ impl Reconciliation {
         let confirmed = std::mem::take(&mut self.confirmations);
         self.due_at = read.time.plus(self.backoff);
         self.backoff = self.backoff.times(2).min(BACKOFF_MAX);
-        let drained_at = self.granted_at.plus(self.drain);
+        let drained_at = self.granted_at.plus(self.drain).plus(self.overtime);
         let is_success = matches!(&finding, Finding::Found(it) if it.status / 100 == 2);
         if read.time < drained_at && !is_success {
             // Every new request is held, so each of those gets only one early lookup.
@@ -191,10 +211,10 @@ impl Reconciliation {
         }
         let release = match finding {
             Finding::Found(response) => return Some(Verdict::Completed(response)),
-            Finding::Inconclusive => return None,
+            Finding::Ambiguous | Finding::Inconclusive => return None,
             Finding::NotFound => release?,
         };
-        let counts_from = self.granted_at.plus(release.after.max(self.drain));
+        let counts_from = self.granted_at.plus(release.after.max(self.drain)).plus(self.overtime);
         if read.time < counts_from {
             self.due_at = self.due_at.min(counts_from);
             return None;

@@ -155,7 +155,19 @@ impl Generation {
     /// Returns the end of the drain period, after which nothing sent by the current holder can
     /// still be executing. An operator may then release the key without `force`.
     pub fn drained_at(&self) -> Timestamp {
-        self.granted_at.plus(self.lease).plus(self.terms.max_execution).plus(DRAIN_MARGIN)
+        let usual = self.granted_at.plus(self.usual_drain());
+        self.listens_until().map_or(usual, |until| usual.max(until.plus(DRAIN_MARGIN)))
+    }
+
+    /// Returns the length of the drain period if the holder waits for no late response.
+    pub fn usual_drain(&self) -> Millis {
+        self.lease.plus(self.terms.max_execution).plus(DRAIN_MARGIN)
+    }
+
+    /// Returns when the holder hangs up, if it has [said so](super::Command::Listen).
+    pub fn listens_until(&self) -> Option<Timestamp> {
+        let span = self.trail()?.listens_for;
+        (span > Millis::ZERO).then(|| self.granted_at.plus(span))
     }
 
     /// Returns when a generation that is indeterminate from `since` expires without a verdict, or

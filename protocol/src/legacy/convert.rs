@@ -155,7 +155,7 @@ impl From<new::Record> for old::Record {
 impl From<old::Trail> for new::Trail {
     fn from(it: old::Trail) -> Self {
         fields!(it => [indeterminate_since, lookup, lookups, may_be_pending]
-            outlasts_quarantine: false)
+            outlasts_quarantine: false, listens_for: Default::default())
     }
 }
 
@@ -302,6 +302,7 @@ impl TryFrom<new::Command> for old::Command {
             new::Command::Erase { name, generation } => Self::erase(name, generation),
             new::Command::Withdraw { name, token } => Self::withdraw(name, token),
             new::Command::NoteAnswer { .. } | new::Command::Miss { .. } => return Err(NoLegacyForm),
+            new::Command::Listen { .. } => return Err(NoLegacyForm),
             new::Command::Import(it) => Self::Import(boxed(*it)),
             new::Command::Restore { name, record } => {
                 Self::Restore { name, record: boxed(*record) }

@@ -1,6 +1,7 @@
 //! Injects shard bugs by altering the inputs or outputs of the production decision code.
 
 use protocol::ShardPosition;
+use protocol::cause::Cause;
 use protocol::internal::command::{Claim, Command, Outcome};
 use protocol::internal::record::{Generation, Record, Retention, State, Tombstone, Watermark};
 use protocol::lease::{Fence, TOMBSTONE_LIFE};
@@ -35,6 +36,12 @@ pub(crate) fn command(config: &Config, world: &World, command: &Command) -> Comm
             let fence =
                 live(world.shard.record.as_ref()).map_or(fence, |generation| generation.fence);
             Command::Resolve { name, fence, verdict, by, reason, force, handover }
+        }
+        (Some(variant), Command::Listen { name, grant, .. })
+            if variant == Variant::ListensUnrecorded
+                || (variant == Variant::ListensPastRestore && world.shard.epoch > 0) =>
+        {
+            Command::Unknown { name, grant, cause: Cause::Timeout }
         }
         (_, command) => command,
     }

@@ -51,7 +51,9 @@ impl World {
         for gateway in &self.gateways {
             if let Some(at) = gateway.wakes_at(config, self.now) {
                 // Sending is allowed until just before the connection attempt times out.
-                if gateway.connecting.is_some() {
+                // A late response is read until just before the gateway hangs up.
+                let listens = config.listens_for.is_some() && gateway.request.is_some();
+                if gateway.connecting.is_some() || listens {
                     moments.add(at - 1);
                 }
                 moments.add(at);
@@ -91,6 +93,7 @@ impl World {
         {
             let longest = generation.terms.max_execution.plus(generation.lease);
             at(generation.granted_at.plus(longest).plus(DRAIN_MARGIN));
+            at(generation.drained_at());
             if let Some(progress) = self.reconciliation() {
                 at(progress.due_at());
             }

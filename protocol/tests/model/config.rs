@@ -27,6 +27,9 @@ pub(crate) struct Config {
     pub(crate) expires: bool,
     /// Whether gateways allow early responses.
     pub(crate) early: bool,
+    /// For how long gateways wait for a late response, in milliseconds. Its request may execute
+    /// until they hang up.
+    pub(crate) listens_for: Option<u64>,
     /// Whether a gateway may start with the current shard position.
     pub(crate) warm: bool,
     /// How many requests to the shard may time out.
@@ -80,6 +83,7 @@ impl Config {
         takeover: None,
         expires: false,
         early: false,
+        listens_for: None,
         warm: true,
         losses: 0,
         refusals: 0,

@@ -28,6 +28,9 @@ impl World {
         if config.early {
             execution.allow_early_response();
         }
+        if let Some(span) = config.listens_for {
+            execution.keep_listening(Millis::new(span));
+        }
         self.gateways[gateway].stage = Stage::Live(Arc::new(execution));
         self.carry_out(config, gateway, actions);
     }

@@ -99,7 +99,8 @@ impl Goal {
             StaysShut,
             LeftOpen,
             EarlyResponseLost,
-            RanAfterExpiry
+            RanAfterExpiry,
+            CompletedInOvertime
         ]
     }
 }

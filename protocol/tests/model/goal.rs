@@ -46,6 +46,8 @@ pub(crate) enum Goal {
     EarlyResponseLost,
     /// A request executes after the unknown outcome of an earlier one has expired.
     RanAfterExpiry,
+    /// A response completes its key after the usual drain period.
+    CompletedInOvertime,
 }
 
 impl Goal {
@@ -65,6 +67,7 @@ impl Goal {
             Self::OperatorReleased => "reach: a key that runs again after an operator's release",
             Self::OperatorCompleted => "reach: an operator's outcome that a client is told",
             Self::RanAfterExpiry => "reach: a key that runs after its unknown outcome has expired",
+            Self::CompletedInOvertime => "reach: a response after the usual drain period",
             Self::Reconciled => "reach: an outcome stored by the reconciler",
             Self::RanAfterRelease => "reach: a retry that completes after a release",
             Self::Absent => "reach: a key that is absent again",
@@ -109,6 +112,12 @@ impl Goal {
                 .is_some_and(|last| last.by == RECONCILER && !last.released),
             Self::RanAfterRelease => world.witness.any_released() && done == Some(false),
             Self::RanAfterExpiry => world.witness.any_expired() && done == Some(false),
+            Self::CompletedInOvertime => record.is_some_and(|record| match record.state {
+                State::Done { completed_at, by_operator: false, .. } => {
+                    completed_at > record.granted_at.plus(record.usual_drain())
+                }
+                _ => false,
+            }),
             Self::Absent => world.shard.record.is_none() && world.shard.grants > 0,
             Self::Renewed => record.is_some_and(|record| match record.state {
                 State::InFlight { lease_until } => {

@@ -54,6 +54,8 @@
 //! | `LooksUpEarly` | the reconciler's clock always shows the due time | P5 reconciler |
 //! | `LookupErrorIsNotFound` | a failed lookup is reported as not found | P5 reconciler |
 //! | `EarlyWithTakeover` | every completion counts as an early response | P2 early response |
+//! | `ListensUnrecorded` | a listen arrives as a plain unknown outcome | P5 drained |
+//! | `ListensPastRestore` | the same, but only at a restored shard | P5 drained |
 //!
 //! Some rules are masked by others or need too many gateways, so only the table test and the
 //! scenarios cover them:

@@ -122,7 +122,10 @@ impl World {
         }
         match live(self.shard.record.as_ref()).map(|generation| &generation.state) {
             Some(State::Indeterminate { .. }) if self.left.verdicts > 0 => {
-                steps.push(Step::Resolve { released: false });
+                // A restore can lose an outcome, which an invented one would contradict.
+                if config.restores == 0 {
+                    steps.push(Step::Resolve { released: false });
+                }
                 steps.push(Step::Resolve { released: true });
             }
             Some(State::Done { .. }) if self.left.forgets > 0 => steps.push(Step::Forget),

@@ -186,6 +186,30 @@ pub(crate) const RESTORE_END: Config =
 pub(crate) const RESTORE_TAKEOVER: Config =
     Config { name: "restore, takeover", takeover: Some(12_000), goals: &[], ..RESTORE };
 
+/// A gateway waits for a late response, and an operator decides the key at any time.
+pub(crate) const LISTEN: Config = Config {
+    name: "listen",
+    listens_for: Some(6_000),
+    verdicts: 1,
+    goals: &[Goal::CompletedInOvertime],
+    ..CALM_ALONE
+};
+
+/// The shard's acknowledgements get lost while a gateway listens.
+pub(crate) const LISTEN_LOSS: Config = Config { name: "listen, loss", losses: 1, ..LISTEN };
+
+/// A gateway listens under leaders with different clocks.
+pub(crate) const LISTEN_SKEW: Config =
+    Config { name: "listen, skew", leaders: &[-500, 500], ..LISTEN };
+
+/// The reconciler looks a key up while its gateway listens.
+pub(crate) const LISTEN_RECONCILE: Config =
+    Config { name: "listen, reconcile", verdicts: 0, lookups: 3, ..LISTEN };
+
+/// A gateway listens for longer than its shard exists.
+pub(crate) const LISTEN_RESTORE: Config =
+    Config { name: "listen, restore", listens_for: Some(7_000), restores: 1, ..LISTEN };
+
 /// Early responses, with a crash before the completion commits.
 pub(crate) const EARLY: Config =
     Config { name: "early", early: true, goals: &[Goal::Replay, Goal::EarlyResponseLost], ..CRASH };
@@ -262,6 +286,10 @@ pub(crate) fn injected(variant: Variant) -> (Rule, Config) {
         Variant::ExpiresUndrained => (Rule::ExpiredIsDrained, Config { goals: &[], ..EXPIRE }),
         Variant::ExpiresUnretained => {
             (Rule::UnknownIsRetained, Config { goals: &[], ..EXPIRE_OPERATOR })
+        }
+        Variant::ListensUnrecorded => (Rule::ReleasedIsDrained, Config { goals: &[], ..LISTEN }),
+        Variant::ListensPastRestore => {
+            (Rule::ReleasedIsDrained, Config { goals: &[], ..LISTEN_RESTORE })
         }
         Variant::InUseIsFinal => (Rule::RealOutcome, takeover),
         Variant::EarlyWithTakeover => (Rule::EarlyResponseHolds, takeover),

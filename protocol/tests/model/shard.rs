@@ -154,7 +154,8 @@ fn proof(command: &Command) -> Option<&Grant> {
         Command::Renew { grant, .. }
         | Command::Complete { grant, .. }
         | Command::Release { grant, .. }
-        | Command::Unknown { grant, .. } => Some(grant),
+        | Command::Unknown { grant, .. }
+        | Command::Listen { grant, .. } => Some(grant),
         _ => None,
     }
 }

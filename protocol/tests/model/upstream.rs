@@ -21,7 +21,8 @@ impl World {
     /// Whether this gateway's request is in flight to the upstream.
     pub(crate) fn is_in_flight(&self, config: &Config, gateway: usize) -> bool {
         self.gateways[gateway].request.is_some_and(|request| {
-            !request.executed && self.now <= request.sent_at + config.max_execution
+            let is_awaited = config.listens_for.is_some() && request.connected;
+            !request.executed && (is_awaited || self.now <= request.sent_at + config.max_execution)
         })
     }
 

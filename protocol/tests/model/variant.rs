@@ -69,11 +69,15 @@ pub(crate) enum Variant {
     ExpiresUndrained,
     /// An unknown outcome expires at the end of its drain period, whatever its retention.
     ExpiresUnretained,
+    /// The record does not keep the time for which its gateway waits for a late response.
+    ListensUnrecorded,
+    /// A gateway that waits for a late response trusts the acknowledgement of a lost cluster.
+    ListensPastRestore,
 }
 
 impl Variant {
     /// Every variant.
-    pub(crate) const ALL: [Self; 33] = [
+    pub(crate) const ALL: [Self; 35] = [
         Self::NoMemory,
         Self::GrantedAttemptsOnly,
         Self::TimeToLiveOnly,
@@ -107,5 +111,7 @@ impl Variant {
         Self::EarlyWithTakeover,
         Self::ExpiresUndrained,
         Self::ExpiresUnretained,
+        Self::ListensUnrecorded,
+        Self::ListensPastRestore,
     ];
 }

@@ -64,6 +64,7 @@ impl Naive {
             | Command::NoteAnswer { .. }
             | Command::Steer { .. }
             | Command::Miss { .. }
+            | Command::Listen { .. }
             | Command::Report { .. } => {
                 unreachable!("never generated")
             }

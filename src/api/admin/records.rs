@@ -93,7 +93,7 @@ pub(crate) struct ReconcilerView<'a> {
     lookups: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last_at: Option<String>,
-    /// `not_found`, `unproven`, `inconclusive`, `declined`, `error` or `skipped`.
+    /// `not_found`, `unproven`, `inconclusive`, `ambiguous`, `declined`, `error` or `skipped`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) result: Option<&'a str>,
     /// The status of the API's response.
@@ -105,7 +105,8 @@ pub(crate) struct ReconcilerView<'a> {
     /// Absent if no further lookup is planned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_at: Option<String>,
-    /// Whether the API's latest answer was inconclusive. A release may then execute it twice.
+    /// Whether the API's latest answer was inconclusive or ambiguous. A release may then execute
+    /// the request twice.
     pub(crate) may_be_pending: bool,
 }
 

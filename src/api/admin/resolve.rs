@@ -266,9 +266,9 @@ async fn refuse_pending(
     let record = record.filter(|record| record.indeterminate_since().is_some());
     let trail = record.as_ref().and_then(|record| record.generation()?.trail());
     if trail.is_some_and(|trail| trail.may_be_pending) {
-        let detail = "the reconciler's last lookup was inconclusive, so the request may be pending \
-                      at the API and a release may execute it twice; check there, then set \
-                      \"force\" (--force)";
+        let detail = "the reconciler's last lookup was inconclusive or ambiguous, so the request \
+                      may be pending or paid at the API, and a release may execute it twice; check \
+                      there, then set \"force\" (--force)";
         return Err(Problem::new(Code::StateConflict, detail));
     }
     Ok(())

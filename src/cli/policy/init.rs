@@ -2,6 +2,8 @@
 //!
 //! This is the only source of that policy. The README and the guide show this command.
 
+mod lookup;
+
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -65,9 +67,13 @@ struct Flags {
     /// JSON body, form:order_id or query:order_id. Can be repeated
     #[arg(long, value_name = "FIELD")]
     reference: Vec<String>,
+    /// A URL that says whether an order is paid, for the --money route just before it. oncegate
+    /// adds the route's references to its query, unless it has placeholders. Can be repeated
+    #[arg(long, value_name = "URL")]
+    lookup: Vec<String>,
 }
 
-/// The flags, with each `--reference` assigned to its routes by its position.
+/// The flags, with each `--reference` and `--lookup` assigned to its routes by its position.
 #[derive(Debug)]
 pub(super) struct InitArgs {
     file: PathBuf,
@@ -75,40 +81,57 @@ pub(super) struct InitArgs {
     groups: Vec<MoneyRoutes>,
 }
 
-/// Consecutive `--money` flags, and the `--reference` flags that follow them.
-#[derive(Debug)]
+/// Consecutive `--money` flags, and the flags that follow them.
+#[derive(Debug, Default)]
 struct MoneyRoutes {
     routes: Vec<String>,
     references: Vec<String>,
+    lookup: Option<String>,
 }
 
 enum Flag {
     Money(String),
     Reference(String),
+    Lookup(String),
 }
 
 impl FromArgMatches for InitArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let Flags { file, session_cookie, money, reference } = Flags::from_arg_matches(matches)?;
+        let Flags { file, session_cookie, money, reference, lookup } =
+            Flags::from_arg_matches(matches)?;
         let positions = |flag| matches.indices_of(flag).into_iter().flatten();
         let routes = positions("money").zip(money.into_iter().map(Flag::Money));
         let references = positions("reference").zip(reference.into_iter().map(Flag::Reference));
+        let lookups = positions("lookup").zip(lookup.into_iter().map(Flag::Lookup));
+        let misplaced =
+            |message| clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, message);
 
         let mut groups = Vec::<MoneyRoutes>::new();
-        for flag in BTreeMap::from_iter(routes.chain(references)).into_values() {
+        for flag in BTreeMap::from_iter(routes.chain(references).chain(lookups)).into_values() {
             match (flag, groups.last_mut()) {
-                (Flag::Money(route), Some(group)) if group.references.is_empty() => {
+                (Flag::Money(route), Some(group))
+                    if group.references.is_empty() && group.lookup.is_none() =>
+                {
                     group.routes.push(route);
                 }
                 (Flag::Money(route), _) => {
-                    groups.push(MoneyRoutes { routes: vec![route], references: Vec::new() });
+                    groups.push(MoneyRoutes { routes: vec![route], ..MoneyRoutes::default() });
                 }
                 (Flag::Reference(field), Some(group)) => group.references.push(field),
                 (Flag::Reference(_), None) => {
                     let message = "put each --reference after the --money route that it belongs to";
-                    return Err(clap::Error::raw(
-                        clap::error::ErrorKind::ArgumentConflict,
-                        message,
+                    return Err(misplaced(message));
+                }
+                (Flag::Lookup(url), Some(group))
+                    if group.routes.len() == 1 && group.lookup.is_none() =>
+                {
+                    group.lookup = Some(url);
+                }
+                // A lookup that finds an order's payment would also complete its refund.
+                (Flag::Lookup(_), _) => {
+                    return Err(misplaced(
+                        "a --lookup fits one route; give that --money route first, and then its \
+                         own --reference and --lookup",
                     ));
                 }
             }
@@ -174,11 +197,14 @@ impl InitArgs {
         let from = Vec::from_iter(["header:Authorization".to_owned()].into_iter().chain(cookies));
         let mut text = CALLERS.replace("FROM", &array(&from)) + DEFAULTS;
 
-        for MoneyRoutes { routes, references } in &self.groups {
+        for MoneyRoutes { routes, references, lookup } in &self.groups {
             for route in routes {
                 text += &MONEY.replace("ROUTE", &string(route));
                 if !references.is_empty() {
                     text += &format!("{REFERENCES}references = {}\n", array(references));
+                }
+                if let Some(url) = lookup {
+                    text += &lookup::table(url, route, references);
                 }
             }
         }

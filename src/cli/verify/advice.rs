@@ -148,6 +148,14 @@ pub(super) const LOOKUP_PROVES_NO_MISS: &str = "To free the key of a request tha
     set \"not_found\" or \"not_found_status\", and \"release_after\". That is safe only if the \
     lookup finds every request that has had any effect by then.";
 
+pub(super) const LOOKUP_IS_AMBIGUOUS: &str = "What the lookup finds may belong to an earlier \
+    request or to another caller, so an operator must decide. If an order is paid at most once, \
+    set unique = true. Otherwise look up {upstream_key}, with forward = { key = \"derived\" }.";
+
+pub(super) const LOOKUP_MAY_MISS_CHARGE: &str = "If the handler dies between a charge and its \
+    commit, a lookup that reads only your database releases the key, and the retry pays again. \
+    Test that with --provider, and a --count of its charges. Without a provider, pass only --count.";
+
 pub(super) const LOOKUP_UNSENT: &str = "Point the lookup's \"url\" at the test instance, give \
     the request every value that it needs, and pass its secrets with --secrets-dir.";
 
@@ -241,8 +249,8 @@ pub(super) const SKIPPED_REST: &str = "The resend saw a part of the first attemp
     journal.";
 
 pub(super) const LOOKUP_MISSES_PART: &str = "The lookup does not find a request that has run in \
-    part, so \"release_after\" runs it again. Make every effect safe to repeat, or make \
-    \"not_found\" exclude such a request.";
+    part, so \"release_after\" runs it again. Have it ask the provider, which knows of a charge \
+    that your database lacks, or make every effect safe to repeat.";
 
 pub(super) const REBUILT: &str = "After a crash, the client gets the rebuilt response. That is \
     harmless for a timestamp, but an ID from outside a step names something that was never saved. \

@@ -27,7 +27,7 @@ impl Rig<'_> {
         let record = self.record().await?;
         let before = match self.look_up(&record, Duration::ZERO).await {
             Ok(Ok(Finding::NotFound)) => Line::new(Verdict::Once).detail("not found"),
-            Ok(Ok(Finding::Found(_))) => {
+            Ok(Ok(Finding::Found(_) | Finding::Ambiguous)) => {
                 Line::new(Verdict::Lost).detail("found").fail(advice::LOOKUP_FINDS_OTHERS)
             }
             Ok(other) => undecided(other).advise(advice::LOOKUP_PROVES_NO_MISS),
@@ -38,9 +38,12 @@ impl Rig<'_> {
         self.finish(&mut run).await?;
         let finished = Instant::now();
         let lookup = self.look_up(&record, self.counts.timeout()).await;
-        self.lookup_lag = matches!(lookup, Ok(Ok(Finding::Found(_)))).then(|| finished.elapsed());
+        self.lookup_lag = matches!(&lookup, Ok(it) if is_hit(it)).then(|| finished.elapsed());
         let after = match lookup {
             Ok(Ok(Finding::Found(_))) => Line::new(Verdict::Once).detail("found"),
+            Ok(Ok(Finding::Ambiguous)) => Line::new(Verdict::Waits)
+                .detail("found, but it could be another request")
+                .advise(advice::LOOKUP_IS_AMBIGUOUS),
             Ok(Ok(Finding::NotFound))
                 if self.releases() && self.template.settings.resume.is_none() =>
             {
@@ -91,6 +94,21 @@ impl Rig<'_> {
         self.submit(command).await.map(|()| false)
     }
 
+    /// The line of a payment whose lookup may be blind to a charge, if no scenario can show that.
+    pub(super) fn untested_charge(&self) -> Option<Line> {
+        let settings = &self.template.settings;
+        let relies_on_lookup = settings.money && self.releases() && settings.resume.is_none();
+        if !relies_on_lookup || !self.providers.ports.is_empty() {
+            return None;
+        }
+        let line = Line::new(Verdict::Unchecked).detail("needs --provider");
+        // A route that only moves money within its database has no provider, but it has a count.
+        Some(match self.args.counts.is_empty() {
+            true => line.fail(advice::LOOKUP_MAY_MISS_CHARGE),
+            false => line.advise(advice::LOOKUP_MAY_MISS_CHARGE),
+        })
+    }
+
     fn releases(&self) -> bool {
         self.template.settings.reconcile.as_ref().is_some_and(|it| it.release.is_some())
     }
@@ -106,12 +124,16 @@ impl Rig<'_> {
         loop {
             let settings = &cluster.context.options.reconciler;
             let finding = try_lookup(&cluster.policy, settings, name, generation).await?;
-            if matches!(finding, Ok(Finding::Found(_))) || Instant::now() >= deadline {
+            if is_hit(&finding) || Instant::now() >= deadline {
                 return Ok(finding);
             }
             sleep(RETRY_PAUSE).await;
         }
     }
+}
+
+fn is_hit(finding: &Result<Finding, String>) -> bool {
+    matches!(finding, Ok(Finding::Found(_) | Finding::Ambiguous))
 }
 
 fn undecided(finding: Result<Finding, String>) -> Line {

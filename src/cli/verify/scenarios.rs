@@ -159,6 +159,9 @@ impl Session<'_> {
         let plain = self.clean.compare(&Scenario::Clean, &run.trace);
         self.report.add("lookup before the request ran", before);
         self.report.add("lookup after the request ran", if plain.failed { plain } else { after });
+        if let Some(line) = self.rig.untested_charge() {
+            self.report.add("lookup after a charge and a crash", line);
+        }
         Ok(())
     }
 }

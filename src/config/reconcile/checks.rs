@@ -1,14 +1,16 @@
-//! Reports lookups that cannot identify a request, and those for which the policy cannot show it.
+//! Reports lookups that can decide nothing, and those whose hits are of less use than they seem.
 
 use std::ops::Range;
 
-use super::identity::{KeyKind, LookupRule, strangers_share_keys};
-use super::{Placeholder, Reconcile};
+use protocol::internal::reconcile::{Attribution, Hit, SearchedKey};
+
+use super::identity::{LookupRule, tenants_with_strangers, twins};
 use crate::config::syntax::section::Section;
-use crate::config::{KeyScope, OperationSettings, Policy};
+use crate::config::{OperationSettings, Policy};
+
+const SUCCESS: u16 = 200;
 
 pub(in crate::config) fn check_lookups(root: &Section<'_>, policy: &Policy) {
-    let mut earlier: Vec<(&OperationSettings, &Reconcile)> = Vec::new();
     for operation in policy.listed() {
         let Some(lookup) = &operation.reconcile else { continue };
         let (rule, at) = (LookupRule::new(policy, operation, lookup), place(root, operation));
@@ -27,55 +29,40 @@ pub(in crate::config) fn check_lookups(root: &Section<'_>, policy: &Policy) {
             root.findings.error(&at, "ambiguous-lookup", message);
             continue;
         }
-        // Only a live record keeps such callers apart, and the API may remember a key for longer.
-        if operation.is_key_scoped && strangers_share_keys(policy, operation) {
+        if lookup.is_unique && !rule.selects_reference() {
             let message = format!(
-                "{subject} finds another caller's request if a client reuses that caller's expired \
-                 key, because rotating credentials and guests have no keys of their own; use \
-                 forward = {{ key = \"derived\" }} unless keys are random and secret; that \
-                 change is safe under traffic (docs/guides/reconciler.md)"
+                "{subject} has \"unique\", but selects no reference; that setting says that an \
+                 order is paid at most once, so add its field or route parameter to the lookup"
             );
-            root.findings.warn(&at, "expired-key-lookup", message);
+            root.findings.error(&at, "wrong-value", message);
         }
-        if rule.is_unique(KeyKind::of(operation)) {
-            continue;
+
+        let warn = |rule, doubt: &str| root.findings.warn(&at, rule, format!("{subject} {doubt}"));
+        let is_name_shared = !tenants_with_strangers(policy, operation).is_empty();
+        let attribution = Attribution { is_name_shared, ..rule.attribution(None) };
+        if rule.selects_key() && attribution.hit(SUCCESS) == Hit::Ambiguous {
+            let doubt = "selects a key that other requests can have too, so a request that it \
+                         finds waits for an operator; look up {upstream_key} with forward = { key \
+                         = \"derived\" }, or an order number with unique = true";
+            warn("shared-key-lookup", doubt);
         }
-        let warn = |rule, doubt: &str| {
-            let message = format!(
-                "{subject} {doubt}; look up {{upstream_key}} with forward = {{ key = \"scoped\" }}"
-            );
-            root.findings.warn(&at, rule, message);
-        };
         let mut credentials = policy.tenants.iter().flat_map(|tenant| &tenant.credentials);
-        if credentials.any(|it| it.claims) && !operation.callers.ignores_credentials {
-            let doubt = "decides nothing for requests through middleware, because its callers can \
-                         choose the same key";
+        let has_middleware =
+            credentials.any(|it| it.claims) && !operation.callers.ignores_credentials;
+        if has_middleware && attribution.key == SearchedKey::Chosen {
+            let doubt = "can find a request through middleware, whose callers can choose the same \
+                         key; look up {upstream_key} with forward = { key = \"scoped\" }";
             warn("middleware-lookup", doubt);
         }
-        if !rule.selects_key() {
-            let doubt = "does not use the key, so it is correct only if no two requests have the \
-                         same values";
-            warn("lookup-without-key", doubt);
-        }
-        let twin = earlier.iter().find(|other| finds_same((operation, lookup), **other));
-        if let Some((other, _)) = twin {
-            let doubt = format!("also finds requests of {:?} that have the same key", other.name);
+        if let Some(twin) = twins(policy, operation, lookup).find(|_| lookup.is_unique) {
+            let doubt = format!(
+                "is also that of {:?}, so a success of either completes the other's key; give \
+                 each its own lookup, unless both pay the same order",
+                twin.name
+            );
             warn("shared-lookup", &doubt);
         }
-        earlier.push((operation, lookup));
     }
-}
-
-/// Whether two operations with separate keys send the same lookup for the same key.
-fn finds_same(
-    one: (&OperationSettings, &Reconcile),
-    other: (&OperationSettings, &Reconcile),
-) -> bool {
-    let uses_path =
-        one.1.request.placeholders().any(|it| matches!(it, Placeholder::PathSegment(_)));
-    (one.0.scope == KeyScope::Route || other.0.scope == KeyScope::Route)
-        && (&one.1.request, &one.1.found) == (&other.1.request, &other.1.found)
-        && !uses_path
 }
 
 /// The span of the operation's `reconcile` table.

@@ -1,17 +1,17 @@
-//! Decides whether a lookup names exactly one request, by values that the API received.
+//! Works out what an operation's lookup can tell about a request.
 //!
-//! A derived key is unique by itself. Clients choose every other value, so the lookup must then
-//! cover each part of the record's scope in which two requests can differ. `config check` applies
-//! the rule to an operation, and the reconciler applies it again to each record.
+//! A lookup must use values that the API received, and search the request's tenant and sub-account.
+//! `config check` applies that rule to an operation, and the reconciler applies it again to each
+//! record. What an answer then proves is decided by the record's [`Attribution`].
 
 use std::collections::BTreeSet;
 
 use http::HeaderName;
 use protocol::Scope;
+use protocol::internal::reconcile::{Attribution, SearchedKey};
 use thiserror::Error;
 
 use super::{Placeholder, Reconcile};
-use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::{
     Field, ForwardTenant, Isolate, KeyScope, OperationSettings, Policy, Rotation, Route, Source,
     sub_account_of,
@@ -31,7 +31,7 @@ pub(crate) enum KeyKind {
     Natural,
 }
 
-/// Why a lookup could miss its request, or find another one.
+/// Why a lookup could miss its request, or search the wrong account.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum Flaw {
     #[error(
@@ -43,16 +43,9 @@ pub(crate) enum Flaw {
     HeaderNotSent(HeaderName),
     #[error("its values are the same for different requests; add {{upstream_key}}")]
     Constant,
-    #[error("it omits {0}, which is part of \"natural_key\"; use {{upstream_key}}")]
-    PartialKey(String),
-    #[error(
-        "two callers of a tenant can send the same key and values; {DERIVE}, or with \"derived\" \
-         if callers are guests or have rotating credentials"
-    )]
-    Callers,
     #[error(
         "two sub-accounts can send the same key and values; use every part of \"scope_by\", as a \
-         reference or {{path:N}}, or {DERIVE}"
+         reference or {{path:NAME}}, or {DERIVE}"
     )]
     SubAccounts,
     #[error("two tenants can send the same key and values; add {{tenant}}, or {DERIVE}")]
@@ -67,13 +60,21 @@ pub(crate) struct LookupRule {
     sends_client_key: bool,
     selects_upstream_key: bool,
     selects_key: bool,
+    /// Whether it selects a value that is neither a key nor a part of the account.
+    selects_reference: bool,
+    is_declared_unique: bool,
     /// A header that the lookup sends although the gateway does not forward it.
     removed_header: Option<HeaderName>,
-    /// What makes the lookup ambiguous unless it selects a derived key.
+    /// The request headers that cannot lead the API to another account than the lookup's.
+    covered_headers: Vec<HeaderName>,
+    /// What is wrong with the lookup unless it selects a derived or scoped key.
     ambiguity: Option<Flaw>,
     /// The tenants that the lookup is meant for, or `None` if it selects the tenant.
     tenants: Option<BTreeSet<String>>,
     sub_account_fields: usize,
+    has_separate_callers: bool,
+    /// Whether another operation with keys of its own has the same lookup.
+    has_twin: bool,
 }
 
 impl KeyKind {
@@ -102,20 +103,20 @@ impl LookupRule {
         let differs_within_account = |it: &&Placeholder| {
             varies(it, operation) && !scope_by.iter().any(|source| reads(it, source, lookup))
         };
-        let omitted = keys.natural.iter().find(|source| !is_selected(source));
+        let is_key = |it: &&Placeholder| {
+            is_client_key(it)
+                || **it == Placeholder::UpstreamKey
+                || keys.client.iter().any(|source| reads(it, source, lookup))
+        };
         let selects_upstream_key = selected.contains(&&Placeholder::UpstreamKey);
         let selects_key = selects_upstream_key
             || selected.iter().any(is_client_key)
             || keys.client.iter().any(is_selected)
-            || (!keys.natural.is_empty() && omitted.is_none());
+            || (!keys.natural.is_empty() && keys.natural.iter().all(is_selected));
         let tenants =
             (!selected.contains(&&Placeholder::Tenant)).then(|| tenants(policy, operation));
         let ambiguity = if !selects_key && !selected.iter().any(differs_within_account) {
             Some(Flaw::Constant)
-        } else if let Some(field) = omitted {
-            Some(Flaw::PartialKey(field.to_string()))
-        } else if has_separate_callers(policy, operation) {
-            Some(Flaw::Callers)
         } else if !scope_by.iter().all(is_selected) {
             Some(Flaw::SubAccounts)
         } else {
@@ -125,12 +126,21 @@ impl LookupRule {
             Field::Header(name) if is_removed(policy, name) => Some(name.clone()),
             _ => None,
         });
+        let selected_headers = selected.iter().filter_map(|it| lookup.source(it)?.header());
+        let has_own_keys = |other: &&OperationSettings| {
+            operation.scope == KeyScope::Route || other.scope == KeyScope::Route
+        };
         Self {
             forwarded: KeyKind::of(operation),
             sends_client_key: sent.iter().any(is_client_key),
             selects_upstream_key,
             selects_key,
+            selects_reference: selected.iter().any(|it| differs_within_account(it) && !is_key(it)),
+            is_declared_unique: lookup.is_unique,
             removed_header,
+            covered_headers: selected_headers.chain(&policy.tenant_headers).cloned().collect(),
+            has_separate_callers: has_separate_callers(policy, operation),
+            has_twin: twins(policy, operation, lookup).any(|other| has_own_keys(&other)),
             ambiguity,
             tenants: tenants.flatten(),
             sub_account_fields: operation.scope_by.len(),
@@ -142,10 +152,8 @@ impl LookupRule {
     pub(crate) fn check_record(&self, scope: &Scope, key: Option<KeyKind>) -> Result<(), Flaw> {
         let key = key.unwrap_or(self.forwarded);
         self.check(key)?;
-        if self.is_unique(key) {
+        if self.selects_computed_key(key) {
             Ok(())
-        } else if scope.credential.as_ref().is_some_and(|name| name != ANONYMOUS_CREDENTIAL) {
-            Err(Flaw::Callers)
         } else if sub_account_of(scope).len() != self.sub_account_fields {
             Err(Flaw::SubAccounts)
         } else if self.tenants.as_ref().is_some_and(|known| !known.contains(&scope.tenant)) {
@@ -167,19 +175,49 @@ impl LookupRule {
         if let Some(name) = &self.removed_header {
             return Err(Flaw::HeaderNotSent(name.clone()));
         }
-        self.ambiguity.clone().filter(|_| !self.is_unique(key)).map_or(Ok(()), Err)
+        self.ambiguity.clone().filter(|_| !self.selects_computed_key(key)).map_or(Ok(()), Err)
     }
 
-    /// Whether the lookup selects a value that no other request can have.
-    pub(crate) fn is_unique(&self, key: KeyKind) -> bool {
+    /// Whether the lookup selects a key that is computed from the record's whole name.
+    pub(crate) fn selects_computed_key(&self, key: KeyKind) -> bool {
         self.selects_upstream_key && matches!(key, KeyKind::Derived | KeyKind::Scoped)
+    }
+
+    /// What the lookup can tell about a request with this kind of key, as far as the policy shows.
+    /// The request's record may show less.
+    pub(crate) fn attribution(&self, key: Option<KeyKind>) -> Attribution {
+        let key = match key.unwrap_or(self.forwarded) {
+            KeyKind::Derived if self.selects_upstream_key => SearchedKey::Derived,
+            KeyKind::Scoped if self.selects_upstream_key => SearchedKey::Scoped,
+            _ if self.selects_key && !self.has_twin => SearchedKey::Chosen,
+            _ => SearchedKey::None,
+        };
+        Attribution {
+            key,
+            has_unique_reference: self.is_declared_unique && self.selects_reference,
+            names_account: true,
+            is_name_shared: false,
+            has_other_callers: self.has_separate_callers,
+        }
+    }
+
+    /// Whether the lookup searches the account that a request's header of this name selects.
+    pub(crate) fn covers_header(&self, name: &str) -> bool {
+        self.covered_headers.iter().any(|covered| covered == name)
     }
 
     /// Whether the lookup could find the request of a caller whom it does not expect, among those
     /// that were sent under the `earlier` rule.
     pub(crate) fn may_find_stranger(&self, earlier: &Self) -> bool {
-        !self.is_unique(self.forwarded)
-            && (earlier.ambiguity.is_some() || earlier.tenants != self.tenants)
+        !self.selects_computed_key(self.forwarded)
+            && (earlier.ambiguity.is_some()
+                || earlier.tenants != self.tenants
+                || (earlier.has_separate_callers && !self.has_separate_callers))
+    }
+
+    /// Whether `unique` can be true of what the lookup selects.
+    pub(super) fn selects_reference(&self) -> bool {
+        self.selects_reference
     }
 
     /// Whether the lookup selects the key in some form, rather than only other request values.
@@ -188,13 +226,29 @@ impl LookupRule {
     }
 }
 
+/// The other operations that send the same lookup for the same values. The position of a path
+/// segment may select each one's own literal.
+pub(super) fn twins<'a>(
+    policy: &'a Policy,
+    operation: &'a OperationSettings,
+    lookup: &'a Reconcile,
+) -> impl Iterator<Item = &'a OperationSettings> {
+    let uses_position =
+        lookup.request.placeholders().any(|it| matches!(it, Placeholder::PathSegment(_)));
+    let is_same =
+        move |other: &Reconcile| other.request == lookup.request && other.found == lookup.found;
+    policy.listed().filter(move |other| {
+        !uses_position
+            && other.name != operation.name
+            && other.reconcile.as_deref().is_some_and(is_same)
+    })
+}
+
 /// Whether a placeholder has the value of a part of the record's name.
 fn reads(placeholder: &Placeholder, source: &Source, lookup: &Reconcile) -> bool {
-    match source {
-        Source::Field(_) | Source::Proto(_) => lookup.source(placeholder) == Some(source),
-        Source::Path(it) => {
-            it.position().map(Placeholder::PathSegment).as_ref() == Some(placeholder)
-        }
+    match (source, placeholder) {
+        (Source::Path(it), Placeholder::PathSegment(at)) => it.position() == Some(*at),
+        _ => lookup.source(placeholder) == Some(source),
     }
 }
 
@@ -233,25 +287,6 @@ fn has_separate_callers(policy: &Policy, operation: &OperationSettings) -> bool 
             || (callers.tenant.is_some() && has_identified()))
 }
 
-/// Whether callers who must not get each other's responses can send the API the same scoped key.
-pub(super) fn strangers_share_keys(policy: &Policy, operation: &OperationSettings) -> bool {
-    let has_rotating = !operation.callers.ignores_credentials
-        && policy.auth_options.rotation().is_some_and(|rotation| rotation != Rotation::Stable);
-    let has_guests =
-        operation.isolate != Isolate::Credential && mixes_guests_with_verified(policy, operation);
-    has_rotating || has_guests
-}
-
-/// Whether guests have the tenant of verified callers.
-fn mixes_guests_with_verified(policy: &Policy, operation: &OperationSettings) -> bool {
-    let callers = &operation.callers;
-    callers.anonymous_tenant().is_some_and(|name| {
-        policy.auth != Default::default()
-            || (policy.auth_options.names_callers() && callers.shares_keys)
-            || policy.tenants.iter().any(|it| it.name == name && !it.credentials.is_empty())
-    })
-}
-
 /// The tenants in which guests or rotating credentials use the operation's common key space. Only a
 /// record's fingerprint tells the callers of that space apart.
 pub(crate) fn tenants_with_strangers<'a>(
@@ -287,8 +322,9 @@ fn tenants(policy: &Policy, operation: &OperationSettings) -> Option<BTreeSet<St
             ForwardTenant::Fixed(name) => Some(name),
             ForwardTenant::Header(_) => None,
         });
-        names
-            .extend(auth.jwt.tenant.iter().chain(forwarded).chain(&callers.tenant).map(|it| &**it));
+        let passed_through = auth.passthrough.as_ref().map(|it| &it.tenant);
+        let fixed = auth.jwt.tenant.iter().chain(forwarded).chain(passed_through);
+        names.extend(fixed.chain(&callers.tenant).map(|it| &**it));
     }
     let is_single = names.len() <= 1 && !policy.disabled.tenants;
     names.extend(callers.tenant.as_deref());

@@ -52,14 +52,23 @@ impl Condition {
 
     /// The placeholders whose values every matching response contains.
     pub(super) fn required_placeholders(&self) -> impl Iterator<Item = &Placeholder> {
-        let choices = match &self.test {
-            Test::OneOf(choices) => choices.as_slice(),
-            Test::Exists(_) | Test::Empty(_) => &[],
-        };
+        let choices = self.choices();
         let first = choices.first().into_iter().flat_map(Template::placeholders);
         first.filter(move |it| {
             choices.iter().all(|choice| choice.placeholders().any(|own| own == *it))
         })
+    }
+
+    /// Every placeholder that the condition uses.
+    pub(super) fn placeholders(&self) -> impl Iterator<Item = &Placeholder> {
+        self.choices().iter().flat_map(Template::placeholders)
+    }
+
+    fn choices(&self) -> &[Template] {
+        match &self.test {
+            Test::OneOf(choices) => choices,
+            Test::Exists(_) | Test::Empty(_) => &[],
+        }
     }
 
     /// Whether the condition can fail for a document that knows nothing about the lookup.

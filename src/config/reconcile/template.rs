@@ -107,7 +107,9 @@ impl Placeholder {
             ("request_id", "") => Ok(Self::RequestId),
             ("path", position) => match position.parse() {
                 Ok(position @ 1..) => Ok(Self::PathSegment(position)),
-                _ => Err("give the position of a path segment, as in {path:2}".into()),
+                _ => Err("name a parameter of the route, as in {path:id}, or the position of a \
+                          segment, as in {path:2}"
+                    .into()),
             },
             ("secret", _) if usage != Usage::RequestHeader => {
                 Err("secrets are allowed only in the lookup's headers".into())
@@ -117,7 +119,7 @@ impl Placeholder {
             ("response", pointer) if usage == Usage::ResponseHeader => {
                 one_member(pointer).map(Self::Response)
             }
-            _ => Err("use {upstream_key}, {key}, {tenant}, {request_id}, {path:N} or a field \
+            _ => Err("use {upstream_key}, {key}, {tenant}, {request_id}, {path:NAME} or a field \
                       listed in \"references\""
                 .into()),
         }

@@ -88,7 +88,7 @@ fn findings(text: &str) -> String {
 }
 
 #[test]
-fn lookup_must_identify_one_request_by_received_values() {
+fn lookup_must_search_the_right_account_by_received_values() {
     let (natural, account) = ("natural_key = ['/order', '/line']", "scope_by = ['header:Account']");
     let webhook = "tenant = 'hooks'\nprofile = 'webhook'\nstore.500 = 'unknown'";
     for (callers, settings, lookup, expected) in [
@@ -97,26 +97,27 @@ fn lookup_must_identify_one_request_by_received_values() {
         (TENANTS, "", "{tenant}/{key}", ""),
         (TENANTS, webhook, "{key}", ""),
         (JWT, "", "{upstream_key}", "two tenants"),
-        (JWT, "isolate = 'credential'", "{tenant}/{key}", "two callers"),
-        (PASSTHROUGH, "", "{tenant}/{upstream_key}", "two callers"),
+        (JWT, "", "{/order}", "two tenants"),
+        (PASSTHROUGH, "", "{/order}", ""),
+        (PASSTHROUGH, account, "{/order}", "two sub-accounts"),
         (PASSTHROUGH, webhook, "{key}", ""),
-        (FORWARD, "", "{key}", "two callers"),
         (FORWARD, "isolate = 'tenant'", "{key}", ""),
-        (WORKER, "tenant = 'a'", "{key}", "two callers"),
         ("", account, "{key}", "two sub-accounts"),
         ("", account, "{header:Account}/{key}", ""),
         ("", account, "{header:Account}", "the same for different requests"),
         ("", "scope_by = ['path:id']", "{key}", "two sub-accounts"),
         ("", "scope_by = ['path:id']", "{path:2}/{key}", ""),
+        ("", "scope_by = ['path:id']", "{path:id}/{key}", ""),
+        ("", "scope_by = ['path:id']", "{path:id}", "the same for different requests"),
+        ("", "", "{path:id}", ""),
         ("", "scope_by = ['path:id']", "{path:2}", "the same for different requests"),
         ("", "", "{path:1}", "the same for different requests"),
         ("", DERIVED, "{key}", "does not receive"),
         ("", DERIVED, "{header:Idempotency-Key}", "does not receive"),
         ("", "forward.tenant_header = 'Account'", "{header:Account}/{key}", "does not receive"),
         ("", "natural_key = ['/order']", "{key}", "does not receive"),
-        ("", natural, "{/order}", "omits json:/line"),
+        ("", natural, "{/order}", ""),
         ("", natural, "{/order}/{/line}", ""),
-        (PASSTHROUGH, natural, "{/order}/{/line}", "two callers"),
         (PASSTHROUGH, natural, "{upstream_key}", ""),
     ] {
         let text = callers.to_owned() + &operation(settings, lookup);
@@ -142,39 +143,60 @@ fn found_conditions_can_select_the_tenant() {
     assert!(findings(&text.replace("true", "['{tenant}', 'any']")).contains("two tenants"));
 }
 
+fn unique(operation: &str) -> String {
+    operation.replace("found =", "unique = true, found =")
+}
+
 #[test]
 fn lookups_that_depend_on_the_application_warn() {
-    let second = operation("", "{key}").replace("shops", "refunds");
+    let refunds = |lookup| operation("", lookup).replace("shops", "refunds");
     for (text, rule) in [
         (WORKER.to_owned() + &operation("", "{key}"), "middleware-lookup"),
-        (operation("", "{/order}"), "lookup-without-key"),
-        (operation("", "{path:2}"), "lookup-without-key"),
-        (operation("", "{request_id}"), "lookup-without-key"),
-        (operation("", "{key}") + &second, "shared-lookup"),
+        (operation("", "{key}") + &refunds("{key}"), "shared-key-lookup"),
+        (unique(&(operation("", "{/order}") + &refunds("{/order}"))), "shared-lookup"),
     ] {
         assert!(findings(&text).contains(&format!("warning[{rule}]")), "{text}");
     }
-    let shared_keys = operation("", "{key}") + &second + "[defaults]\nscope = 'account'";
+    let shared_keys = operation("", "{key}") + &refunds("{key}") + "[defaults]\nscope = 'account'";
     assert_eq!(findings(&shared_keys), "");
 }
 
 #[test]
-fn scoped_lookup_warns_if_strangers_share_keys() {
+fn lookup_by_a_key_warns_if_its_hits_need_an_operator() {
+    let scoped = "forward.key = 'scoped'";
+    let stable = &PASSTHROUGH.replace("rotating", "stable");
     for (callers, settings, is_shared) in [
         (PASSTHROUGH, "", true),
-        (PASSTHROUGH, "isolate = 'credential'", true),
-        (&PASSTHROUGH.replace("rotating", "mixed"), "", true),
-        (WORKER, "tenant = 'a'", true),
-        (&PASSTHROUGH.replace("rotating", "stable"), "", false),
-        (WORKER, "tenant = 'a'\nisolate = 'credential'", false),
-        (WORKER, "", false),
-        (FORWARD, "", false),
+        (PASSTHROUGH, scoped, true),
+        (PASSTHROUGH, DERIVED, false),
+        (stable, "", true),
+        (stable, scoped, false),
+        (FORWARD, "", true),
+        (FORWARD, scoped, false),
+        (WORKER, &format!("{scoped}\ntenant = 'a'"), true),
+        (WORKER, scoped, false),
     ] {
-        let settings = format!("forward.key = 'scoped'\n{settings}");
-        let text = callers.to_owned() + &operation(&settings, "{upstream_key}");
+        let text = callers.to_owned() + &operation(settings, "{upstream_key}");
         let found = findings(&text);
-        assert_eq!(found.contains("warning[expired-key-lookup]"), is_shared, "{text}{found}");
-        assert_eq!(findings(&text.replace("scoped", "derived")), "", "{text}");
+        assert_eq!(found.contains("warning[shared-key-lookup]"), is_shared, "{text}{found}");
+        assert!(!found.contains("error"), "{text}{found}");
+
+        let with_order = unique(&text.replace("{upstream_key}", "{upstream_key}/{/order}"));
+        assert!(!findings(&with_order).contains("shared-key-lookup"), "{with_order}");
+    }
+}
+
+#[test]
+fn only_a_reference_can_be_unique() {
+    for (settings, lookup, is_valid) in [
+        ("", "{/order}", true),
+        ("", "{path:id}", true),
+        ("", "{key}", false),
+        ("", "{header:Idempotency-Key}", false),
+        ("scope_by = ['header:Account']", "{header:Account}/{upstream_key}", false),
+    ] {
+        let errors = errors(&unique(&operation(settings, lookup)));
+        assert_eq!(errors.is_empty(), is_valid, "{lookup}: {errors}");
     }
 }
 

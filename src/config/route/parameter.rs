@@ -29,7 +29,7 @@ impl Route {
     }
 
     /// The parameters that each stand for one segment, and so may identify something.
-    pub(in crate::config) fn segment_parameters(&self) -> impl Iterator<Item = PathParameter> {
+    pub(crate) fn segment_parameters(&self) -> impl Iterator<Item = PathParameter> {
         let parameters = self.parameter_names().into_iter().filter_map(|name| self.parameter(name));
         parameters.filter(|parameter| !parameter.is_rest)
     }

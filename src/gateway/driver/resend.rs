@@ -70,7 +70,10 @@ impl Job {
         };
         let (answer_within, responds_early) = (self.answer_within, self.timing.early);
         let schedule = Schedule { answer_within, resend_for, responds_early, seed: rand::random() };
-        Resender::begin(self.claim.clone(), schedule, now(&self.backend))
+        let (mut resender, outputs) =
+            Resender::begin(self.claim.clone(), schedule, now(&self.backend));
+        self.allow_late_response(&mut resender);
+        (resender, outputs)
     }
 }
 

@@ -99,6 +99,7 @@ impl Bench {
         let route = policy.matching(&Method::POST, "/orders");
         let advisor = crate::service::advice::Advisor::of_operation(&policy, &route).unwrap();
         Job {
+            listens: false,
             watch: super::Watch::new(advisor),
             resumes: None,
             backend: self.backend.store(),

@@ -51,7 +51,9 @@ impl Watch {
                 Effect::Release => return,
             },
             ExchangeEvent::Broken | ExchangeEvent::LostOnReuse(_) => self.advisor.lost(),
-            ExchangeEvent::Ready(_) | ExchangeEvent::Unsent { .. } => return,
+            ExchangeEvent::Ready(_) | ExchangeEvent::Refused | ExchangeEvent::Unsent { .. } => {
+                return;
+            }
         }
         if let Some(sent) = sent {
             self.advisor.ran(claim, sent);

@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue};
@@ -45,6 +46,10 @@ pub(crate) struct Upstream {
     pub(super) accept_wait: Duration,
     /// Whether [`Self::admit`] has decided that this handle's request is not to be sent.
     pub(crate) is_refused: bool,
+    /// Whether its route had just blocked a key when the request was admitted.
+    pub(crate) is_suspect: bool,
+    /// Whether its request's timeout has been counted. Only a request that listens has this flag.
+    pub(super) has_timed_out: Option<Arc<AtomicBool>>,
     /// The replica that had the previous attempt of this handle's request.
     avoided: Option<Arc<Replica>>,
     /// Whether that replica should get the next attempt too.
@@ -80,6 +85,8 @@ impl Upstream {
             protection: Protection::Unprotected,
             accept_wait: pool.timeouts.connect * 4 / 5,
             is_refused: false,
+            is_suspect: false,
+            has_timed_out: None,
             avoided: None,
             stays: false,
             declined: Vec::new(),

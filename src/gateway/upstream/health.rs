@@ -34,7 +34,7 @@ const KNOWN_UP_FOR: Duration = Duration::from_secs(5);
 const ROUTE_EJECTION: Limits = Limits {
     failures: 5,
     duration: Duration::ZERO,
-    trial_interval: Duration::from_secs(10),
+    trial_interval: |_| Duration::from_secs(10),
     route: |source| source.shape,
 };
 

@@ -13,7 +13,8 @@ use super::source::Source;
 /// How many callers, and how many routes, are told apart.
 const TRACKED_MAX: usize = 256;
 
-/// A streak is forgotten after this many trial intervals without a trial or a failure.
+/// A streak is forgotten after this many of its first trial intervals without a trial or a failure,
+/// or after two of its latest ones if that is later.
 const IDLE_INTERVALS_MAX: u32 = 6;
 
 /// How much rarer the trials of the worst caller are while other callers make trials too.
@@ -32,7 +33,8 @@ pub(super) struct Limits {
     pub(super) failures: u64,
     /// The shortest time over which they must occur.
     pub(super) duration: Duration,
-    pub(super) trial_interval: Duration,
+    /// The time between two trials of a streak that has tripped this long ago.
+    pub(super) trial_interval: fn(Duration) -> Duration,
     /// Which requests count as one route.
     pub(super) route: fn(Source) -> u64,
 }
@@ -117,6 +119,7 @@ struct Streak {
     /// Failures by caller, most first.
     callers: Vec<(u64, u64)>,
     routes: Vec<u64>,
+    tripped_at: Option<Instant>,
     /// The next trial of each [`Group`], once the streak has tripped.
     trials: Option<[Instant; 3]>,
 }
@@ -131,6 +134,7 @@ impl Streak {
             failures: 0,
             callers: Vec::new(),
             routes: Vec::new(),
+            tripped_at: None,
             trials: None,
         }
     }
@@ -159,7 +163,8 @@ impl Streak {
             && self.failures >= self.limits.failures
             && now >= self.started_at + self.limits.duration;
         if trips {
-            self.trials = Some([now + self.limits.trial_interval; 3]);
+            self.tripped_at = Some(now);
+            self.trials = Some([now + self.trial_interval(now); 3]);
         }
         trips
     }
@@ -176,8 +181,9 @@ impl Streak {
             Some(Group::WorstCaller) if self.is_widespread() => WORST_CALLER_INTERVALS,
             _ => 1,
         };
+        let next_at = now + self.trial_interval(now) * intervals;
         if let (Some(group), Some(trials)) = (group, &mut self.trials) {
-            trials[group as usize] = now + self.limits.trial_interval * intervals;
+            trials[group as usize] = next_at;
             self.active_at = now;
         }
     }
@@ -200,7 +206,12 @@ impl Streak {
         2 * (self.failures - worst) >= self.limits.failures
     }
 
+    fn trial_interval(&self, now: Instant) -> Duration {
+        (self.limits.trial_interval)(self.tripped_at.map_or(Duration::ZERO, |at| now - at))
+    }
+
     fn is_stale(&self) -> bool {
-        self.active_at.elapsed() > self.limits.trial_interval * IDLE_INTERVALS_MAX
+        let shortest = (self.limits.trial_interval)(Duration::ZERO) * IDLE_INTERVALS_MAX;
+        self.active_at.elapsed() > shortest.max(self.trial_interval(self.active_at) * 2)
     }
 }

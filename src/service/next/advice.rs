@@ -2,6 +2,7 @@
 //! both show this text.
 
 use protocol::cause::Cause;
+use protocol::internal::annex::LookupResult;
 use protocol::internal::journal::Journal;
 use protocol::internal::next::Reason;
 use protocol::internal::record::Generation;
@@ -13,8 +14,19 @@ pub(crate) fn advice(reason: Reason, generation: &Generation) -> &'static str {
     let steps = generation.journal.as_ref().map(|journal| &journal.steps);
     let is_undecided = steps.is_some_and(|steps| steps.pending_decision().is_none());
 
+    let lookup = generation.trail().and_then(|trail| trail.lookup).map(|lookup| lookup.result);
+
     match reason {
         Reason::Running => "An attempt is running.",
+        Reason::LateResponse => {
+            "The request has timed out, but its handler may still be running. The gateway waits \
+             for the response, which completes the key."
+        }
+        Reason::OutcomeUnknown | Reason::Quarantined if lookup == Some(LookupResult::Ambiguous) => {
+            "The lookup has found an outcome with this request's values, but it may be that of \
+             another request, such as an earlier card's. Check upstream whose it is, and then \
+             complete the record, or release it with force."
+        }
         Reason::Resend | Reason::Retry if generation.cause() == Cause::Blocked && is_undecided => {
             "The next attempt continues the request, but is blocked again unless you have repaired \
              its journal or its handler."

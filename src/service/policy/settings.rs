@@ -166,6 +166,7 @@ const ROWS: &[Row] = &[
     ("operation.reconcile.response.headers", 6, Neutral, Hidden),
     ("operation.reconcile.response.status", 6, Neutral, Hidden),
     ("operation.reconcile.timeout", 6, Neutral, Hidden),
+    ("operation.reconcile.unique", 20, Neutral, Hidden),
     ("operation.reconcile.url", 6, Neutral, Hidden),
     ("operation.references", 6, Neutral, Hidden),
     ("operation.replay", 5, Neutral, Hidden),

@@ -8,6 +8,7 @@ use cluster::SubmitError;
 use cluster::features::{
     BASELINE, ENVELOPES, FORMER_NAMINGS, LARGE_POLICIES, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7,
     RELEASE_0_8, RELEASE_0_10, RELEASE_0_12, RELEASE_0_13, REST_ROUTES, SUPPORTED,
+    UNIQUE_REFERENCES,
 };
 use cluster::meta::{INLINE_POLICY_BYTES_MAX, PolicyDocument};
 use futures_util::future::try_join_all;
@@ -115,6 +116,11 @@ fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + 
         policy.with_former().any(|it| it.auth_options.jwt.audience_list.is_some());
 
     let values = [
+        (
+            UNIQUE_REFERENCES,
+            "operation.reconcile with {path:NAME}",
+            listed(|it| it.reconcile.as_ref().is_some_and(|lookup| lookup.names_parameter())),
+        ),
         (
             RELEASE_0_13,
             "for long tokens in a backup of 0.13.0",

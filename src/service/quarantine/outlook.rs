@@ -118,7 +118,7 @@ fn decider(
         let rule = operation.reconcile.as_ref().map(|it| LookupRule::new(policy, operation, it));
         match known_until.plus(max_age) {
             _ if rule.is_some_and(|it| it.check_operation().is_err()) => {
-                Err("its lookup does not identify one request")
+                Err("its lookup cannot search for a request")
             }
             _ if known_until == Timestamp::ZERO => {
                 Err("a missing shard or a clock step hides the backup's age")

@@ -19,6 +19,7 @@ use crate::config::Policy;
 use crate::config::policy::reserved::ROTATING_CREDENTIAL;
 use crate::config::reconcile::tenants_with_strangers;
 use crate::service::claim_input::is_from_anyone;
+use crate::service::context;
 
 /// Whether `generation` is held, and nothing proves that its sender also sent the lost request.
 pub(crate) fn is_sender_unproven(
@@ -26,8 +27,12 @@ pub(crate) fn is_sender_unproven(
     name: &RecordName,
     generation: &Generation,
 ) -> bool {
-    let State::Indeterminate { since: held_at } = generation.state else { return false };
-    let Some(scope) = name.scope().filter(|_| generation.is_held()) else { return false };
+    generation.is_held() && is_name_shared(policy, name, generation)
+}
+
+/// Whether another caller than the sender of `generation` may have used its record's name before.
+pub(crate) fn is_name_shared(policy: &Policy, name: &RecordName, generation: &Generation) -> bool {
+    let Some(scope) = name.scope() else { return true };
 
     // Middleware stores an anonymous client's request under the application's tenant, so the record
     // name does not show that the client was anonymous. Only the fingerprint does.
@@ -40,8 +45,13 @@ pub(crate) fn is_sender_unproven(
         return credential == ROTATING_CREDENTIAL;
     }
 
-    // The record is shared within its tenant. Check whether the policy that named the record let
-    // anonymous clients or rotating credentials use the same keys.
+    // The record is shared within its tenant, whose users only its context may tell apart.
+    if context::names_user(generation.print.context()) {
+        return true;
+    }
+
+    // Check whether the policy that named the record let anonymous clients or rotating credentials
+    // use the same keys.
     let operation = scope.operation.as_deref().or(generation.operation.as_deref());
     let operation = operation.unwrap_or_default();
     let origin = policy.origin_of(operation, generation.id);
@@ -52,6 +62,7 @@ pub(crate) fn is_sender_unproven(
 
     // Even a verified sender may have taken the key of an unverified caller, if a policy since the
     // backup let such callers share the tenant's keys before this key was held.
+    let State::Indeterminate { since: held_at } = generation.state else { return false };
     let precedent = policy.precedents.of(policy.of_stored(operation).settings);
     let shared_since = precedent.and_then(|lost| lost.shared_since.get(&scope.tenant));
     shared_since.is_some_and(|since| *since <= held_at)

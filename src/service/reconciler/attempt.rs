@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use cluster::SubmitError;
+use cluster::features::UNIQUE_REFERENCES;
 use metrics::counter;
 use protocol::internal::annex::{self, LookupResult};
 use protocol::internal::command::Verdict;
@@ -13,7 +14,7 @@ use protocol::naming::Qualifier;
 use protocol::{RecordName, ShardPosition, Timestamp};
 
 use super::client::LookupClient;
-use super::lookup::{Lookup, OTHER_VALUES};
+use super::lookup::Lookup;
 use super::targets::Target;
 use super::values::Values;
 use crate::config::Policy;
@@ -21,7 +22,6 @@ use crate::config::naming::LookupReach;
 use crate::net::offload;
 use crate::service::audit::{Ending, Entry};
 use crate::service::backend::Store;
-use crate::service::quarantine::is_sender_unproven;
 use crate::telemetry::metrics::reconciler::{LOOKUPS, RESOLUTIONS};
 
 /// The author of the reconciler's entries in a record's history and the audit log.
@@ -32,8 +32,8 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const OTHER_CALLERS: &str =
     "the lookup could find the request of another caller of the lost cluster";
 
-const UNKNOWN_CALLER: &str =
-    "the API has a request with this key, but another caller may have sent it to the lost cluster";
+const OTHER_REQUEST: &str =
+    "the API has an outcome with this request's values, but it may be that of another request";
 
 /// A bug that test builds can enable, and that the fault tests must detect.
 const INJECTED_BUG: &str = "LookupErrorIsNotFound";
@@ -68,36 +68,21 @@ struct Report {
 impl Report {
     /// Counts a lookup that was sent, or could not be.
     fn new(finding: Result<Finding, String>, status: Option<u16>) -> Self {
-        let ambiguous = || "the response shows neither an outcome nor its absence".to_owned();
+        let unclear = || "the response shows neither an outcome nor its absence".to_owned();
         let (label, finding, result, error) = match finding {
             Ok(found @ Finding::Found(_)) => ("found", found, LookupResult::Declined, None),
             Ok(Finding::NotFound) => ("not_found", Finding::NotFound, LookupResult::NotFound, None),
-            Ok(finding) => ("inconclusive", finding, LookupResult::Inconclusive, Some(ambiguous())),
+            Ok(finding @ Finding::Ambiguous) => {
+                ("ambiguous", finding, LookupResult::Ambiguous, Some(OTHER_REQUEST.to_owned()))
+            }
+            Ok(finding) => ("inconclusive", finding, LookupResult::Inconclusive, Some(unclear())),
             Err(_) if cluster::failpoint::is_armed(INJECTED_BUG) => {
                 ("error", Finding::NotFound, LookupResult::NotFound, None)
-            }
-            Err(error) if error == OTHER_VALUES => {
-                ("error", Finding::Inconclusive, LookupResult::Unproven, Some(error))
             }
             Err(error) => ("error", Finding::Inconclusive, LookupResult::Error, Some(error)),
         };
         counter!(LOOKUPS, "result" => label).increment(1);
         Self { finding, result, status, answer: Vec::new(), error }
-    }
-
-    /// Leaves a found request to an operator, because the `held` key's caller may not own it.
-    fn without_outcome(self, held: &Generation) -> Self {
-        if !matches!(self.finding, Finding::Found(_)) {
-            return self;
-        }
-        // An inconclusive result comes first, so that the end of the quarantine keeps the key.
-        let result = if held.is_freed_by_quarantine_end() {
-            LookupResult::Inconclusive
-        } else {
-            LookupResult::Skipped
-        };
-        let error = Some(UNKNOWN_CALLER.to_owned());
-        Self { finding: Finding::Inconclusive, result, error, ..self }
     }
 }
 
@@ -141,10 +126,12 @@ impl Worker<'_> {
         let values = match self.target.precedent.filter(|_| generation.is_held()) {
             None if generation.is_held() => return Err("the backup's policy is not loaded".into()),
             Some((LookupReach::MayMistake, _)) => Err(OTHER_CALLERS.to_owned()),
-            _ => Values::of(self.target, name, generation),
+            _ => Values::of(self.policy, self.target, name, generation),
         };
         let values = values.and_then(|values| values.require_all(self.target));
+        let doubt = values.as_ref().ok().and_then(|values| values.doubt.clone());
         let release = match (progress.spans_restore(read.epoch), &values) {
+            _ if doubt.is_some() => None,
             _ if !self.is_remembered(generation, read.time) => None,
             // The API may know a request only by its last step.
             _ if generation.may_have_steps() => None,
@@ -154,18 +141,17 @@ impl Worker<'_> {
             }
             (true, _) => None,
         };
-        let mut report = self.look_up(values).await;
-        if is_sender_unproven(self.policy, name, generation) {
-            report = report.without_outcome(generation);
-        }
-        let Report { finding, result, status, answer, error } = report;
+        let Report { finding, result, status, answer, error } = self.look_up(values).await;
+        let error = error.or(doubt.filter(|_| finding == Finding::NotFound));
         if let Some(verdict) = progress.observe_any_generation(read, finding, release) {
             return self.resolve(name, generation, verdict).await;
         }
         // A later lookup may still find a request that is running.
         let is_drained = read.time >= generation.drained_at();
         let result = match result {
-            LookupResult::Unproven if !is_drained => LookupResult::NotFound,
+            LookupResult::Ambiguous if !is_drained || !self.backend.supports(UNIQUE_REFERENCES) => {
+                LookupResult::Inconclusive
+            }
             LookupResult::NotFound if is_drained && release.is_none() => LookupResult::Unproven,
             // A cluster's initial policy can map declines before the record can show them.
             LookupResult::Declined if !self.backend.stores_lineage() => LookupResult::Inconclusive,

@@ -5,7 +5,7 @@ use http::header::{ACCEPT, ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_TYPE, LOCATIO
 use http::{HeaderName, HeaderValue, Request, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use protocol::fields::JsonPointer;
-use protocol::reconcile::Finding;
+use protocol::internal::reconcile::{Finding, Hit};
 use protocol::response::{StoredBody, StoredHeader, StoredResponse};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -22,10 +22,6 @@ const HEADER_BYTES_MAX: usize = 8 << 10;
 /// The limits of what a record keeps of a response.
 const ANSWER_VALUES_MAX: usize = 8;
 const ANSWER_VALUE_BYTES_MAX: usize = 128;
-
-/// The error for a miss that proves nothing.
-pub(super) const OTHER_VALUES: &str =
-    "not found, but the API may have received other values; use {upstream_key}";
 
 /// Everything except the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -76,7 +72,7 @@ impl Lookup {
         let (settings, status) = (&self.target.settings, response.status());
         let may_be_absent = settings.not_found_status.contains(&status.as_u16());
         if may_be_absent && settings.not_found.is_empty() {
-            return self.miss();
+            return Ok(Finding::NotFound);
         }
         if !may_be_absent && !status.is_success() {
             return Err(format!("the lookup returned {status}"));
@@ -87,9 +83,9 @@ impl Lookup {
         let absent = may_be_absent && self.matches(&settings.not_found, document)?;
         match (found, absent) {
             (true, false) if let Some(status) = self.stored_status(document) => {
-                self.stored_response(status, document).map(Finding::Found)
+                self.hit(status, document)
             }
-            (false, true) => self.miss(),
+            (false, true) => Ok(Finding::NotFound),
             _ => Ok(Finding::Inconclusive),
         }
     }
@@ -122,11 +118,19 @@ impl Lookup {
         status.filter(|status| *status < 400 || self.target.stores_declines)
     }
 
-    fn miss(&self) -> Result<Finding, String> {
-        if self.values.may_differ {
-            return Err(OTHER_VALUES.to_owned());
+    fn hit(&self, status: u16, document: &RawValue) -> Result<Finding, String> {
+        match self.values.attribution.hit(status) {
+            Hit::Ambiguous => Ok(Finding::Ambiguous),
+            Hit::Response if self.target.settings.response.is_given => {
+                self.stored_response(status, document).map(Finding::Found)
+            }
+            Hit::Response | Hit::StatusOnly => {
+                let needs_no_body = self.target.is_webhook || matches!(status, 204 | 205);
+                let body =
+                    if needs_no_body { StoredBody::Whole(Vec::new()) } else { StoredBody::Omitted };
+                Ok(Finding::Found(StoredResponse { status, headers: Vec::new(), body }))
+            }
         }
-        Ok(Finding::NotFound)
     }
 
     fn matches(&self, predicate: &[Condition], document: &RawValue) -> Result<bool, String> {

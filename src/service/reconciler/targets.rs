@@ -20,6 +20,8 @@ pub(super) struct Target {
     pub(super) max_snapshot: u64,
     /// False if the operation stores only successes, as with a natural key.
     pub(super) stores_declines: bool,
+    /// Whether its sender needs only a success, and takes any error for a failed delivery.
+    pub(super) is_webhook: bool,
     /// Whether the API reads the key header as a quoted string.
     pub(super) quoted_keys: bool,
     /// What the lookup shows about a lost cluster's requests, and how long those may run. `None`
@@ -58,6 +60,7 @@ impl Target {
             settings,
             max_snapshot: operation.max_snapshot.as_u64(),
             stores_declines: policy.of_stored(&operation.name).can_store(402),
+            is_webhook: operation.webhook,
             quoted_keys: operation.quoted_keys,
             precedent: policy.precedents.of(operation).map(|it| (it.lookup, it.drain)),
         })
@@ -98,7 +101,7 @@ impl Targets {
         let active = policy.successor(&former).filter(|it| it.service == former.service)?;
         let position = *self.positions.get(&*active.name)?;
         // The lookup was checked for the active naming, which may tell fewer requests apart.
-        let is_unique = self.all[position].rule.is_unique(KeyKind::Derived)
+        let is_unique = self.all[position].rule.selects_computed_key(KeyKind::Derived)
             && Details::of(name, generation).is_key_derived;
         (is_unique || separates_alike(&former, &active)).then_some(position)
     }

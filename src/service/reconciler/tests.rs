@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use http::{HeaderMap, HeaderValue, Method, Response};
+use protocol::internal::reconcile::{Attribution, Finding, SearchedKey};
 use protocol::internal::record::{Generation, State};
-use protocol::reconcile::Finding;
 use protocol::response::StoredBody;
 use protocol::{Fence, Fingerprint, IdempotencyKey, RecordName, Scope, Timestamp, Token};
 
@@ -36,7 +36,9 @@ fn lookup(settings: &str, order: &str) -> Lookup {
     );
     let (policy, _) = Policy::parse(Path::new("policy.toml"), &text).unwrap();
     let references = [("/order".to_owned(), order.to_owned())].into();
-    let values = Values { references, path: Some("/shops/a%20b/pay".into()), ..Values::default() };
+    let attribution = Attribution { key: SearchedKey::Derived, ..Attribution::default() };
+    let path = Some("/shops/a%20b/pay".into());
+    let values = Values { references, path, attribution, ..Values::default() };
     Lookup { target: Targets::new(&policy.into()).all.remove(0), values }
 }
 
@@ -135,9 +137,11 @@ impl Stored {
         );
         let (policy, _) = Policy::parse_accepted(Path::new("policy.toml"), &text).unwrap();
         let name = RecordName::new(&self.scope, &IdempotencyKey::from_text("k", 1).unwrap());
-        let (generation, targets) = (self.generation(&policy, &name), Targets::new(&policy.into()));
+        let generation = self.generation(&policy, &name);
+        let policy = policy.into();
+        let targets = Targets::new(&policy);
         let target = targets.all[targets.of_record(&name, &generation).unwrap()].clone();
-        Ok(Lookup { values: Values::of(&target, &name, &generation)?, target })
+        Ok(Lookup { values: Values::of(&policy, &target, &name, &generation)?, target })
     }
 
     fn generation(&self, policy: &Policy, name: &RecordName) -> Generation {
@@ -203,7 +207,6 @@ fn record_of_an_earlier_policy_uses_its_own_scope_and_key() {
     };
     assert!(Stored::new().lookup("", "{key}").is_ok());
     for (stored, expected) in [
-        (changed(|it| it.scope.credential = Some("passthrough:1".into())), "two callers"),
         (changed(|it| it.scope.sub_account = vec!["b".into()]), "two sub-accounts"),
         (changed(|it| it.scope.tenant = "removed".into()), "two tenants"),
     ] {
@@ -216,21 +219,47 @@ fn record_of_an_earlier_policy_uses_its_own_scope_and_key() {
 }
 
 #[test]
+fn one_of_several_callers_gets_a_hit_only_by_a_key_of_its_own() {
+    let hit = Response::new(r#"{"id":1}"#.into());
+    let mut stored = Stored::new();
+    let finding = |it: &Stored| it.lookup("", "{upstream_key}").unwrap().interpret(&hit).unwrap();
+    assert!(matches!(finding(&stored), Finding::Found(_)));
+
+    stored.scope.credential = Some("passthrough:1".into());
+    assert_eq!(finding(&stored), Finding::Ambiguous);
+    stored.forwarded = UpstreamKey::Scoped;
+    assert!(matches!(finding(&stored), Finding::Found(_)));
+}
+
+#[test]
+fn without_a_response_table_only_the_status_is_stored() {
+    let Ok(Finding::Found(stored)) = finding(BY_PATH, 200, r#"{"id":1,"card":"4242"}"#) else {
+        panic!("the payment is not found");
+    };
+    assert_eq!((stored.status, stored.body), (200, StoredBody::Omitted));
+}
+
+#[test]
 fn path_segments_are_counted_in_the_normalized_path() {
     let stored = Stored { path: "/x/../shops/1", ..Stored::new() };
-    let request = stored.lookup("", "{path:2}").unwrap().request(|name| Ok(name.into()));
-    assert_eq!(request.unwrap().uri().query(), Some("1"));
+    let request = stored.lookup("", "{path:2}&{path:id}").unwrap().request(|name| Ok(name.into()));
+    assert_eq!(request.unwrap().uri().query(), Some("1&1"));
 }
 
 #[test]
 fn miss_is_inconclusive_if_a_takeover_may_have_sent_other_values() {
-    let miss = Response::builder().status(404).body("".into()).unwrap();
     for (attempts, query, is_conclusive) in
-        [(1, "{header:Order}", true), (2, "{header:Order}", false), (2, "{key}", true)]
+        [(1, "{key}&{header:Order}", true), (2, "{key}&{header:Order}", false), (2, "{key}", true)]
     {
         let lookup = Stored { attempts, ..Stored::new() }.lookup("", query).unwrap();
-        assert_eq!(lookup.interpret(&miss) == Ok(Finding::NotFound), is_conclusive, "{query}");
+        assert_eq!(lookup.values.doubt.is_none(), is_conclusive, "{query}");
     }
+}
+
+#[test]
+fn miss_by_a_reference_needs_a_record_that_shows_its_account() {
+    let doubt = Stored::new().lookup("", "{header:Order}").unwrap().values.doubt;
+    assert!(doubt.is_some_and(|it| it.contains("account")));
 }
 
 #[test]

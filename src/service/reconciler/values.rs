@@ -1,15 +1,25 @@
-//! Reads the values for a lookup from a record, provided that they identify its request.
+//! Reads the values for a lookup from a record, and works out what its answer can prove.
 
 use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
-use protocol::RecordName;
+use protocol::internal::reconcile::Attribution;
 use protocol::internal::record::Generation;
+use protocol::{RecordName, Scope};
 
 use super::targets::Target;
+use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::reconcile::{KeyKind, Placeholder};
-use crate::config::{Field, normalize_path};
+use crate::config::{Field, Policy, normalize_path};
+use crate::service::context::account_headers;
 use crate::service::details::{Details, client_key, is_exact};
+use crate::service::quarantine::is_name_shared;
+
+const OTHER_VALUES: &str =
+    "not found, but the API may have received other values; use {upstream_key}";
+
+const UNKNOWN_ACCOUNT: &str =
+    "not found, but the record does not say whether its request named an account in a header";
 
 /// A record's values for placeholders.
 #[derive(Clone, Debug, Default)]
@@ -20,16 +30,17 @@ pub(super) struct Values {
     pub(super) request_id: Option<String>,
     pub(super) path: Option<String>,
     pub(super) references: BTreeMap<String, String>,
-    /// Whether the API may know the request by other values than the lookup's. A miss then proves
-    /// nothing.
-    pub(super) may_differ: bool,
+    pub(super) attribution: Attribution,
+    /// Why a miss proves nothing, if that is so.
+    pub(super) doubt: Option<String>,
     /// Whether a miss also holds for the generations that a backup lacks.
     pub(super) spans_generations: bool,
 }
 
 impl Values {
-    /// Fails if the target's lookup cannot identify the record's request.
+    /// Fails if the target's lookup cannot search for the record's request.
     pub(super) fn of(
+        policy: &Policy,
         target: &Target,
         name: &RecordName,
         generation: &Generation,
@@ -61,9 +72,30 @@ impl Values {
         let is_derived = kind.is_none_or(|kind| kind == KeyKind::Derived);
         // Only the gateway and middleware send the ID upstream, and a takeover sends another one.
         let id_was_sent = details.upstream_key.is_some() && !was_taken_over;
-        let references = details.references.into_iter();
+        // Positions refer to the route, which matches the normalized path.
+        let path = path.filter(|path| is_exact(path)).map(normalize_path);
+        let parameters = target.settings.parameters().filter_map(|(name, parameter)| {
+            Some((name.to_owned(), parameter.value(path.as_ref()?)?))
+        });
+        let references = details.references.into_iter().map(|it| (it.0.into(), it.1.into()));
+        let references = references.chain(parameters).collect();
+
+        let missing_account = missing_account(target, generation, details.method.is_some());
+        let usual = target.rule.attribution(kind);
+        let attribution = Attribution {
+            names_account: missing_account.is_none(),
+            // A webhook has one sender, although it is not authenticated here.
+            is_name_shared: !target.is_webhook && is_name_shared(policy, name, generation),
+            has_other_callers: usual.has_other_callers || has_own_name(target, &scope),
+            ..usual
+        };
+        let doubt = match attribution.trusts_miss() {
+            true => may_differ(was_taken_over).then(|| OTHER_VALUES.to_owned()),
+            false => missing_account,
+        };
         Ok(Self {
-            may_differ: may_differ(was_taken_over),
+            attribution,
+            doubt,
             spans_generations: !may_differ(true)
                 && target.settings.spans_generations(kind.unwrap_or(KeyKind::Derived)),
             key,
@@ -71,9 +103,8 @@ impl Values {
             upstream_key: details.upstream_key.filter(|_| !(is_derived && generation.is_held())),
             tenant: Some(scope.tenant),
             request_id: details.request_id.clone().filter(|_| id_was_sent),
-            // Positions refer to the route, which matches the normalized path.
-            path: path.filter(|path| is_exact(path)).map(normalize_path),
-            references: references.map(|(name, value)| (name.into(), value.into())).collect(),
+            path,
+            references,
         })
     }
 
@@ -105,4 +136,24 @@ impl Values {
         let value = value.filter(|value| !value.is_empty() && is_exact(value));
         value.ok_or_else(|| format!("the record has no complete {name}"))
     }
+}
+
+/// Why the lookup may search another account than the request has, if it may.
+fn missing_account(target: &Target, generation: &Generation, is_http: bool) -> Option<String> {
+    let Some(headers) = account_headers(generation.print.context()) else {
+        // Workers and webhooks have no context, and neither has a record of an earlier release.
+        let is_unknown = is_http && !target.is_webhook && !target.rule.selects_key();
+        return is_unknown.then(|| UNKNOWN_ACCOUNT.to_owned());
+    };
+    let name = headers.into_iter().find(|name| !target.rule.covers_header(name))?;
+    Some(format!(
+        "not found, but the request had the account header {name}; list \"header:{name}\" in \
+         \"references\", and use it in the lookup"
+    ))
+}
+
+/// Whether the record belongs to one of several callers, as middleware's do under any policy.
+fn has_own_name(target: &Target, scope: &Scope) -> bool {
+    let is_sender = |name: &str| target.is_webhook && name == ANONYMOUS_CREDENTIAL;
+    scope.credential.as_deref().is_some_and(|name| !is_sender(name))
 }

@@ -13,7 +13,7 @@ pub(crate) const QUARANTINE_DEADLINE: &str = "oncegate_quarantine_deadline_secon
 pub(super) fn register() {
     gauge!(QUARANTINE_BLOCKED).set(0);
     gauge!(QUARANTINE_DEADLINE).set(0);
-    for result in ["found", "not_found", "inconclusive", "error"] {
+    for result in ["found", "not_found", "ambiguous", "inconclusive", "error"] {
         counter!(LOOKUPS, "result" => result).increment(0);
     }
     for verdict in ["completed", "released"] {

@@ -67,6 +67,25 @@ fn references_belong_to_the_routes_just_before_them() {
 }
 
 #[test]
+fn lookup_asks_for_the_references_or_else_the_parameters_of_its_route() {
+    let lookup = |flags: &[&str]| settings(flags)["operation"][0]["reconcile"].take();
+    let by_field =
+        lookup(&["--money=POST /pay", "--reference=/order/id", "--lookup=http://a/paid"]);
+    let expected = json!({
+        "url": "http://a/paid?order_id={/order/id}", "release_after": "1m", "max_age": "30d",
+        "found": { "/paid": true }, "not_found": { "/paid": false },
+    });
+    assert_eq!(by_field, expected);
+
+    for (url, expected) in [
+        ("http://a/paid?v=1", "http://a/paid?v=1&id={path:id}"),
+        ("http://a/orders/{path:id}", "http://a/orders/{path:id}"),
+    ] {
+        assert_eq!(lookup(&["--money=POST /orders/{id}/pay", "--lookup", url])["url"], expected);
+    }
+}
+
+#[test]
 fn value_of_a_flag_stays_one_string() {
     let reference = "/a\"b'\\ROUTE";
     let policy = settings(&["--money", "POST /pay", "--reference", reference]);
@@ -84,6 +103,8 @@ fn existing_file_is_kept_and_invalid_flags_write_none() {
         &["--money", "POST /pay", "--reference", "order_id"],
         &["--reference", "/order_id", "--money", "POST /pay"],
         &["--session-cookie", "a; b"],
+        &["--money=POST /pay", "--lookup=http://a/paid"],
+        &["--money=POST /pay", "--money=POST /refund", "--reference=/id", "--lookup=http://a/paid"],
     ] {
         let output = init(folder.path(), flags);
         assert!(!output.status.success() && !file.exists(), "{flags:?}: {output:?}");

@@ -65,7 +65,7 @@ lease = "3s"
 max_execution = "3s"
 answer_within = "3s"
 [operation.reconcile]
-url = "http://{api}/payments?key={{upstream_key}}"
+url = "http://{api}/payments?key={{upstream_key}}&operation={name}"
 headers.Authorization = "Bearer {{secret:token}}"
 found."/payment/state" = "paid"
 not_found_status = [404]

@@ -1,4 +1,4 @@
-//! An active policy whose lookups cannot identify their requests: it loads, and decides nothing.
+//! What a lookup by a key decides, for each kind of key, caller and entry point.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -27,7 +27,6 @@ const ACCOUNTS: &str = "scope_by = ['header:Account']\nreferences = ['header:Acc
 
 struct Fixture {
     cluster: Cluster,
-    policy: String,
     /// The operation of every lookup.
     lookups: Arc<Mutex<Vec<String>>>,
 }
@@ -69,7 +68,7 @@ impl Fixture {
             );
         }
         let policy = policy(&["a"], &rest);
-        let setup = Setup::single(policy.clone(), upstream.address);
+        let setup = Setup::single(policy, upstream.address);
         let mut cluster = Setup { gateway: ENCRYPTION.to_owned(), ..setup }.prepare();
         write_keys(&cluster, &["ab"]);
         cluster.start(0, &[]);
@@ -80,12 +79,13 @@ impl Fixture {
             status["feature_version"]["active"].as_u64() >= Some(6)
         })
         .await;
-        Self { cluster, policy, lookups }
+        Self { cluster, lookups }
     }
 
     async fn post(&self, target: &str, key: &str, token: &str) -> HttpResponse {
         let token = format!("Bearer {token}");
-        let headers = [("authorization", &*token), ("idempotency-key", key), ("account", "b")];
+        let mut headers = vec![("authorization", &*token), ("idempotency-key", key)];
+        headers.extend(target.contains("accounts").then_some(("account", "b")));
         let gateway = self.cluster.gateway(0);
         send(gateway, Method::POST, target, &headers, r#"{"order":"A-7"}"#).await.unwrap()
     }
@@ -116,6 +116,11 @@ impl Fixture {
         assert_eq!(self.lookups(operation), 0, "{operation}");
     }
 
+    async fn expect_ambiguous(&self, operation: &str) {
+        until(operation, async || self.has_logged(operation, "that of another request")).await;
+        assert!(!self.has_logged(operation, "record resolved"), "{operation}");
+    }
+
     async fn expect_verdict(&self, operation: &str, verdict: &str) {
         until(operation, async || self.has_logged(operation, "record resolved")).await;
         assert!(self.has_logged(operation, &format!(r#""verdict":"{verdict}""#)), "{operation}");
@@ -123,20 +128,16 @@ impl Fixture {
 }
 
 #[test]
-fn passthrough_caller_is_looked_up_only_by_a_derived_key() {
+fn passthrough_caller_is_completed_only_by_a_key_of_its_own() {
     run(async {
         let auth = "[auth.passthrough]\ntenant = 'a'\ncredentials = 'stable'\n";
         let operations = [("raw", "", "{upstream_key}"), ("derived", DERIVED, "{upstream_key}")];
         let fixture = Fixture::start(auth, &operations).await;
         fixture.make_indeterminate("/raw?drop=before", "order-1", "bob").await;
         fixture.make_indeterminate("/derived?drop=after", "order-1", "bob").await;
-        fixture.expect_skipped("raw", "two callers").await;
         fixture.expect_verdict("derived", "completed").await;
-        let retry = fixture.post("/raw?drop=before", "order-1", "bob").await;
-        assert_eq!(retry.code(), "outcome-indeterminate");
-
-        let rejected = fixture.cluster.apply(0, &format!("{}\n", fixture.policy), false).await;
-        assert!(rejected.status == 400 && rejected.text().contains("two callers"), "{rejected:?}");
+        fixture.expect_ambiguous("raw").await;
+        fixture.make_indeterminate("/raw?drop=before", "order-1", "bob").await;
     });
 }
 
@@ -178,7 +179,7 @@ async fn check_every_entry_point(encryption: &str) {
         fixture.expect_skipped(operation, "does not receive").await;
     }
     fixture.expect_skipped("accounts", "two sub-accounts").await;
-    fixture.expect_skipped("middleware", "two callers").await;
+    fixture.expect_ambiguous("middleware").await;
     for operation in ["safe-natural", "safe-accounts", "safe-job"] {
         fixture.expect_verdict(operation, "completed").await;
     }

@@ -1,5 +1,4 @@
-//! The policy of the reconciler's guide under rotating credentials, and the switch to it from the
-//! scoped keys that the guide used to teach.
+//! The reconciler's example of a lookup by key, and the switch to it from scoped keys.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
@@ -21,7 +20,6 @@ use crate::support::http::{HttpResponse, send};
 use crate::support::policy::admin;
 use crate::support::{run, until};
 
-const AUTH: &str = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'\n";
 const SHORT_RETENTION: &str = "[defaults]\nretention = '3s'\nshort_retention = true\n\
     retry_budget = { attempts = 1, max_backoff = '1s' }\n";
 
@@ -58,7 +56,7 @@ async fn look_up(State(shop): State<Shared>, target: Uri) -> Result<String, Stat
 }
 
 /// Starts a cluster with scoped keys. Also returns the guide's policy.
-async fn start(defaults: &str) -> (Shared, Cluster, String) {
+async fn start(credentials: &str, defaults: &str) -> (Shared, Cluster, String) {
     let shop = Shared::default();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let api = listener.local_addr().unwrap();
@@ -66,9 +64,14 @@ async fn start(defaults: &str) -> (Shared, Cluster, String) {
     tokio::spawn(axum::serve(listener, routes.with_state(Arc::clone(&shop))).into_future());
 
     let guide = include_str!("../../../docs/guides/reconciler.md");
-    let example = guide.split("```toml\n").nth(1).unwrap().split_once("```").unwrap().0;
+    let example = guide
+        .split("```toml\n")
+        .find(|it| it.starts_with("[[") && it.contains("{upstream_key}\""))
+        .unwrap();
+    let example = example.split_once("```").unwrap().0;
     let example = example.replace("https://api.example", &format!("http://{api}"));
-    let policy = [&admin("ops", "operator"), AUTH, defaults, &example].concat();
+    let auth = format!("[auth.passthrough]\ntenant = 'app'\ncredentials = '{credentials}'\n");
+    let policy = [&admin("ops", "operator"), &auth, defaults, &example].concat();
 
     let setup = Setup::single(policy.replace("\"derived\"", "\"scoped\""), api);
     let gateway = "[reconciler]\nsecrets_dir = 'secrets'\n".to_owned();
@@ -101,17 +104,20 @@ async fn payment(gateway: SocketAddr, user: &str, key: &str) -> Value {
 }
 
 #[test]
-fn expired_key_finds_no_other_callers_payment_after_the_switch() {
+fn shared_key_gets_a_found_payment_only_once_it_is_derived() {
     run(async {
-        let (_, cluster, derived) = start(SHORT_RETENTION).await;
+        let (_, cluster, derived) = start("rotating", SHORT_RETENTION).await;
         let gateway = cluster.gateway(0);
         let checked = cluster.cli("config check policy.toml --json").await.unwrap();
-        assert!(checked.contains("expired-key-lookup"), "{checked}");
-        assert_eq!(payment(gateway, "alice", "k").await["payer"], "alice");
-        assert_eq!(payment(gateway, "bob", "k").await["payer"], "alice", "the warning is true");
+        assert!(checked.contains("shared-key-lookup"), "{checked}");
+        attempt(gateway, "alice", "shared").await;
+        let ops = Admin("ops", cluster.api(0));
+        let record = async || ops.get("records?key=shared").await["records"][0].clone();
+        until("it is looked up", async || record().await["reconciler"]["may_be_pending"] == true)
+            .await;
+        assert_eq!(record().await["state"], "indeterminate");
 
-        assert!(!apply(&cluster, &derived).await.to_string().contains("expired-key-lookup"));
-        // The first follows a scoped key, and the second a derived one.
+        assert!(!apply(&cluster, &derived).await.to_string().contains("shared-key-lookup"));
         for user in ["carol", "dave"] {
             assert_eq!(payment(gateway, user, "k").await["payer"], user);
         }
@@ -121,7 +127,7 @@ fn expired_key_finds_no_other_callers_payment_after_the_switch() {
 #[test]
 fn switch_under_traffic_repeats_and_loses_no_payment() {
     run(async {
-        let (shop, cluster, derived) = start("").await;
+        let (shop, cluster, derived) = start("stable", "").await;
         let gateway = cluster.gateway(0);
         payment(gateway, "alice", "finished").await;
         shop.lock().unwrap().is_lookup_down = true;

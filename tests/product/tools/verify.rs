@@ -308,7 +308,7 @@ fn jwt_users_lose_no_request_with_or_without_keys_of_their_own() {
 fn lookup_must_find_exactly_the_requests_that_ran() {
     let verify = |target: &'static str| async move {
         let lookup = format!(
-            "forward.key = 'scoped'\n[operation.reconcile]\nurl = 'http://ADDRESS/{target}'\n\
+            "forward.key = 'derived'\n[operation.reconcile]\nurl = 'http://ADDRESS/{target}'\n\
              found = {{ '/paid' = true }}\nnot_found = {{ '/paid' = false }}\nrelease_after = '10m'"
         );
         Shop::start(&[AUTH, PAY, &lookup]).await.verify(&[]).await

@@ -255,6 +255,7 @@ fn indeterminate(context: &Context, generation: &Generation, claim: &Claim) -> D
     }
     let outcome = another(generation, claim)
         .or_else(|| spent(generation, claim))
+        .or_else(|| awaiting_response(context, generation))
         .or_else(|| awaiting_lookup(context, generation, claim))
         .unwrap_or_else(|| quarantine::rejection(context, generation, claim));
     match generation.state {
@@ -263,6 +264,12 @@ fn indeterminate(context: &Context, generation: &Generation, claim: &Claim) -> D
             Decision::put(generation.in_state(State::Indeterminate { since: context.now }), outcome)
         }
     }
+}
+
+/// Tells a claim to retry while a late response may complete its key.
+fn awaiting_response(context: &Context, generation: &Generation) -> Option<Outcome> {
+    let until = generation.listens_until().filter(|until| context.now < *until)?;
+    Some(Outcome::InProgress { lease_until: until.min(context.now.plus(generation.lease)) })
 }
 
 /// Tells a claim to retry while the reconciler can decide its key. A generation that a restore has

@@ -1,4 +1,4 @@
-//! Holder commands: renew, complete, release, withdraw and unknown. `None` means stale.
+//! Holder commands: renew, complete, release, withdraw, unknown and listen. `None` means stale.
 
 use crate::cause::Cause;
 use crate::internal::command::{Grant, Outcome};
@@ -129,6 +129,29 @@ pub(super) fn unknown(
             takeover: matches!(row, Row::Over(..)) || generation.is_resumable(),
         }),
     })
+}
+
+/// Marks the outcome as unknown after a timeout, and notes when the holder hangs up. The holder
+/// sends a shorter `span` only after it has done so, so the order of its commands does not matter.
+pub(super) fn listen(
+    context: &Context,
+    row: Row<'_>,
+    grant: &Grant,
+    span: Millis,
+) -> Option<Decision> {
+    let generation = unfinished(row, grant)?;
+    let unknown = match generation.state {
+        State::InFlight { .. } => generation
+            .in_state(generation.state_after_lease(context))
+            .provisional(false)
+            .caused_by(Cause::Timeout),
+        _ => generation.clone(),
+    };
+    let takeover = matches!(unknown.state, State::Over { .. });
+    Some(Decision::put(
+        unknown.with_trail(|trail| trail.listens_for = span),
+        Outcome::Unknown { takeover },
+    ))
 }
 
 /// Returns the generation if `grant` holds it and it has no outcome yet.

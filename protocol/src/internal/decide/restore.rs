@@ -126,6 +126,10 @@ impl Generation {
             .with_journal(Journal::restore)
             .with_journal(Journal::note_used)
             .postponed(Some(Obstacle::Restored), None);
+        // A holder that still listens tells this shard so, or hangs up within the usual drain.
+        if let Some(trail) = &mut restored.trail {
+            trail.listens_for = Millis::ZERO;
+        }
         // The holder may take its attempt for the only one, and store a rejection without a marker.
         restored.holder = restored.holder.filter(|_| self.journal.is_none());
         match self.state {

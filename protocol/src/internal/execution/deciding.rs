@@ -22,7 +22,7 @@ pub(super) struct Deciding {
     decision: Decision,
     retry: RetryLoop,
     /// The connection that may deliver a late response. Set only after [`Decision::Unknown`].
-    open: Option<OpenUpstream>,
+    pub(super) open: Option<OpenUpstream>,
     /// Whether the cluster has the request, and would send it if a release were lost.
     is_stored: bool,
     /// The lease of a completion, if that is still renewed.
@@ -58,7 +58,8 @@ pub(super) enum Release {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct OpenUpstream {
     pub(super) attempt_no: u32,
-    /// The earliest time at which the lease can expire. The connection is closed then.
+    /// When the connection is closed. That is the earliest time at which the lease can expire,
+    /// unless the execution [listens](Execution::keep_listening).
     pub(super) until: Millis,
 }
 
@@ -181,8 +182,15 @@ impl Execution {
             }
             (Decision::Complete(_), Ok((Outcome::Completed, _))) => ClientResponse::Own,
             (Decision::Release(release), Ok((Outcome::Released, _))) => release.response(),
-            (Decision::Unknown(doubt), Ok((Outcome::Unknown { .. }, _))) => {
-                ClientResponse::OutcomeUnknown(*doubt)
+            (&Decision::Unknown(doubt), Ok((Outcome::Unknown { .. }, _))) => {
+                self.note_recorded(now);
+                ClientResponse::OutcomeUnknown(doubt)
+            }
+            // The record has the unknown outcome already, and only waits longer without this.
+            (Decision::Unknown(_), _)
+                if deciding.open.is_none() && self.listening.is_some_and(|it| it.is_recorded) =>
+            {
+                return self.finish(actions);
             }
             _ => {
                 deciding.retry.failed(now, BACKOFF_MAX);
@@ -196,7 +204,7 @@ impl Execution {
     }
 
     /// Handles an event on the connection left open after [`Decision::Unknown`].
-    pub(super) fn late_news(&mut self, news: Upstream, actions: &mut Vec<Action>) {
+    pub(super) fn late_news(&mut self, now: Millis, news: Upstream, actions: &mut Vec<Action>) {
         let (grant, open) = match &mut self.phase {
             Phase::Deciding(deciding) => (deciding.grant, deciding.open.take()),
             Phase::Lingering { grant, open } => (*grant, Some(*open)),
@@ -209,26 +217,31 @@ impl Execution {
             {
                 self.decide(grant, Decision::Complete(response), None, actions);
             }
-            _ if matches!(self.phase, Phase::Lingering { .. }) => self.finish(actions),
-            _ => {}
+            _ => self.note_hung_up(now, grant, actions),
         }
     }
 
     /// Retries the decision or closes the open connection if either is due.
     pub(super) fn keep_deciding(&mut self, now: Millis, actions: &mut Vec<Action>) {
-        match &mut self.phase {
-            Phase::Deciding(deciding) => {
-                if deciding.open.is_some_and(|open| open.until <= now) {
-                    deciding.open = None;
-                    actions.push(Action::CloseUpstream);
-                }
-                if deciding.retry.is_due(now) {
-                    self.decide_again(actions);
-                }
+        if let Phase::Deciding(deciding) = &mut self.phase
+            && deciding.open.take_if(|open| open.until <= now).is_some()
+        {
+            let grant = deciding.grant;
+            actions.push(Action::CloseUpstream);
+            self.note_hung_up(now, grant, actions);
+        }
+        match self.phase {
+            Phase::Deciding(ref deciding) if deciding.retry.is_due(now) => {
+                self.decide_again(actions);
             }
-            Phase::Lingering { open, .. } if open.until <= now => {
+            Phase::Lingering { grant, open } if open.until <= now => {
                 actions.push(Action::CloseUpstream);
-                self.finish(actions);
+                self.note_hung_up(now, grant, actions);
+            }
+            Phase::Lingering { grant, open }
+                if self.asks_again_at(open).is_some_and(|at| at <= now) =>
+            {
+                self.report_timeout(now, grant, open, actions);
             }
             _ => {}
         }
@@ -268,6 +281,9 @@ impl Execution {
             }
             Decision::Release(release) => {
                 Command::Release { name, grant, evidence: release.evidence() }
+            }
+            Decision::Unknown(UnknownCause::TimedOut) if let Some(listening) = self.listening => {
+                Command::Listen { name, grant, span: listening.span }
             }
             Decision::Unknown(_) => Command::Unknown { name, grant, cause: Cause::Reported },
         }

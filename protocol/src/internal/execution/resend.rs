@@ -232,6 +232,11 @@ impl Resender {
         self.execution.wait_through_election(now, is_electing);
     }
 
+    /// See [`Execution::keep_listening`].
+    pub fn keep_listening(&mut self, span: Millis) {
+        self.execution.keep_listening(span);
+    }
+
     /// See [`Execution::expect_delay`].
     pub fn expect_delay(&mut self) {
         self.execution.expect_delay();

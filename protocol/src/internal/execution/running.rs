@@ -89,7 +89,7 @@ impl Execution {
                     Upstream::Ready => {}
                 }
             }
-            Phase::Deciding(_) | Phase::Lingering { .. } => self.late_news(news, actions),
+            Phase::Deciding(_) | Phase::Lingering { .. } => self.late_news(now, news, actions),
             Phase::Claiming(_) | Phase::Settling { .. } | Phase::Finished => {}
         }
     }
@@ -103,7 +103,7 @@ impl Execution {
             Phase::Running(running) => {
                 let running = *running;
                 if now >= running.sent_at.plus(self.claim.terms.max_execution) {
-                    self.time_out(running, actions);
+                    self.time_out(now, running, actions);
                 }
             }
             _ => {}
@@ -117,11 +117,14 @@ impl Execution {
     }
 
     /// Reports the outcome as unknown after `max_execution`. A complete response that arrives
-    /// before the lease expires is still stored.
-    fn time_out(&mut self, running: Running, actions: &mut Vec<Action>) {
+    /// before the lease expires, or while the execution [listens](Self::keep_listening), is still
+    /// stored.
+    fn time_out(&mut self, now: Millis, running: Running, actions: &mut Vec<Action>) {
         let ActiveGrant { grant, attempt_no, .. } = running.held;
+        // A later attempt runs under the policy of the first one, which allows takeover.
+        self.listening.take_if(|_| attempt_no > 1);
         let open = OpenUpstream { attempt_no, until: running.lease.ends };
-        self.decide(grant, Decision::Unknown(UnknownCause::TimedOut), Some(open), actions);
+        self.report_timeout(now, grant, open, actions);
     }
 
     /// Handles an unsent request. A dead pooled connection does not mean the upstream is down, so

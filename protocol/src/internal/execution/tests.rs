@@ -4,6 +4,7 @@ mod claiming;
 mod deciding;
 mod early;
 mod life;
+mod listening;
 mod renewal;
 mod running;
 mod storm;

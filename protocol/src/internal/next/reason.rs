@@ -24,6 +24,8 @@ pub enum Actor {
 pub enum Reason {
     /// An attempt has a valid lease.
     Running,
+    /// It has timed out, and its gateway still waits for the response.
+    LateResponse,
     /// The request is stored, and nothing stands in its way.
     Resend,
     /// A lookup can still decide it.
@@ -93,7 +95,7 @@ impl Reason {
     /// Who acts for this reason.
     pub const fn actor(self) -> Actor {
         match self {
-            Self::Running => Actor::Attempt,
+            Self::Running | Self::LateResponse => Actor::Attempt,
             Self::Resend => Actor::Gateway,
             Self::Lookup => Actor::Reconciler,
             Self::Expires => Actor::Nobody,
@@ -108,6 +110,7 @@ impl Reason {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Running => "running",
+            Self::LateResponse => "late_response",
             Self::Resend => "resend",
             Self::Lookup => "lookup",
             Self::Retry => "retry",

@@ -53,6 +53,10 @@ export const LOOKUPS = {
     summary: "Inconclusive",
     meaning: "The API's answer meant neither found nor not found, as for a pending payment.",
   },
+  ambiguous: {
+    summary: "Found, but whose?",
+    meaning: "The API has an outcome with this request's values, but it may be another request's.",
+  },
   declined: {
     summary: "Declined",
     meaning: "The API reports a decline. It is stored once the request can no longer be running.",
@@ -71,7 +75,8 @@ export const mayBePending = (/** @type {AdminRecord} */ { state, reconciler }) =
 /** The result of the last lookup, if there was one. */
 export function lookupSummary(/** @type {AdminRecord} */ record) {
   const result = record.reconciler?.result;
-  return mayBePending(record) ? "May be pending" : result && (LOOKUPS[result]?.summary ?? result);
+  if (mayBePending(record) && result !== "ambiguous") return "May be pending";
+  return result && (LOOKUPS[result]?.summary ?? result);
 }
 
 /** @type {(id: string, content: Child) => Element} */

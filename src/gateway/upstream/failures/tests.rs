@@ -79,10 +79,69 @@ async fn failing_service_gets_only_trials_until_one_succeeds() {
         let service = service(2);
         let callers = |number| caller(&service, number % callers);
         let (failed, _) = traffic(callers, &[503, 503]).await;
-        assert!((20..30).contains(&failed), "{failed}");
+        assert!((10..20).contains(&failed), "{failed}");
         let (_, refused) = traffic(callers, &[201, 201]).await;
-        assert!(refused <= 8, "{refused}");
+        assert!(refused <= 15 * 8, "{refused}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn trials_become_rarer_as_an_outage_lasts() {
+    let service = service(1);
+    let mut failed_by_minute = Vec::new();
+    for _ in 0..12 {
+        let mut failed = 0;
+        for _ in 0..4 {
+            failed += traffic(|number| caller(&service, number % 40), &[500]).await.0;
+        }
+        failed_by_minute.push(failed);
+    }
+    assert!(failed_by_minute[0] <= 40, "{failed_by_minute:?}");
+    assert!((1..=3).contains(&failed_by_minute[11]), "{failed_by_minute:?}");
+}
+
+/// Whether a new key is refused because of its route's earlier failure. No probe is answered.
+async fn is_refused_as_suspect(upstream: &Upstream) -> bool {
+    let mut upstream = upstream.clone();
+    upstream.admit(true);
+    upstream.is_suspect && upstream.refuses_suspect(Default::default()).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_checks_leave_one_trial_a_minute_after_a_blocked_key() {
+    let upstream = caller(&service(1), 0);
+    let health = &upstream.replicas[0].health;
+    health.note_check(tokio::time::Instant::now(), false);
+    health.checked(false, &"status 500");
+    assert!(!is_refused_as_suspect(&upstream).await);
+
+    upstream.note_blocked(Some(500));
+    for _ in 0..2 {
+        advance(Duration::from_secs(59)).await;
+        assert!(is_refused_as_suspect(&upstream).await);
+        advance(Duration::from_secs(1)).await;
+        assert!(!is_refused_as_suspect(&upstream).await);
+    }
+
+    // A success shows that these checks say nothing about the route.
+    upstream.succeeded(&upstream.replicas[0]);
+    upstream.note_blocked(Some(500));
+    assert!(!is_refused_as_suspect(&upstream).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn end_of_a_wait_for_a_late_response_is_no_further_failure() {
+    let service = service(1);
+    for _ in 1..ROUTE_OUTAGE.failures {
+        let mut upstream = caller(&service, 0);
+        upstream.expect_late_response();
+        let sender = upstream.clone();
+        let report = Report { upstream: &sender, replica: Some(Arc::clone(&service.replicas[0])) };
+        upstream.note_timeout();
+        advance(SECOND).await;
+        drop(report);
+    }
+    assert!((0..10).all(|_| caller(&service, 0).admits_new_key()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -108,15 +167,19 @@ async fn invented_credentials_do_not_shut_out_a_successful_caller() {
 async fn bad_caller_cannot_take_every_trial_after_an_outage() {
     let service = service(1);
     traffic(|number| caller(&service, number % 3), &[503]).await;
-    traffic(|_| caller(&service, 0), &[500]).await;
-    assert_eq!(pay(&caller(&service, 1), &[201]).await, Some(201));
+    let mut statuses = Vec::new();
+    for _ in 0..6 {
+        traffic(|_| caller(&service, 0), &[500]).await;
+        statuses.push(pay(&caller(&service, 1), &[201]).await);
+    }
+    assert!(statuses.contains(&Some(201)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn outage_is_forgotten_without_traffic() {
     let upstream = caller(&service(1), 0);
     traffic(|_| upstream.clone(), &[503]).await;
-    advance(Duration::from_secs(7)).await;
+    advance(Duration::from_secs(17)).await;
     assert!((0..10).all(|_| upstream.admits_new_key()));
 }
 
@@ -164,7 +227,7 @@ async fn working_route_neither_hides_nor_shares_the_outage_of_another() {
     let service = service(2);
     for failing in [caller(&service, 0), unlisted(&service, "/reports")] {
         let (failed, _) = beside_carts(|_| failing.clone(), &[503, 503]).await;
-        assert!((20..30).contains(&failed), "{failed}");
+        assert!((10..20).contains(&failed), "{failed}");
     }
 }
 

@@ -33,7 +33,7 @@ impl Kind {
             Command::Renew { .. } => Self::Renew,
             Command::Complete { .. } => Self::Complete,
             Command::Release { .. } => Self::Release,
-            Command::Unknown { .. } => Self::Unknown,
+            Command::Unknown { .. } | Command::Listen { .. } => Self::Unknown,
             Command::Revise { .. } => Self::Revise,
             Command::Withdraw { .. } => Self::Withdraw,
             Command::Report { .. } | Command::Miss { .. } => Self::Report,

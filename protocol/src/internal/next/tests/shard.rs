@@ -39,6 +39,7 @@ pub(super) enum Event {
     Waits(u64),
     Retried,
     Unknown(Cause),
+    Listens,
     Fails,
     TimesOutByName,
     Blocks,
@@ -85,6 +86,7 @@ impl Event {
         Self::Unknown(Cause::Reset),
         Self::Unknown(Cause::UpstreamStatus(401)),
         Self::Unknown(Cause::Crashing),
+        Self::Listens,
         Self::Fails,
         Self::TimesOutByName,
         Self::Blocks,
@@ -175,6 +177,8 @@ impl Shard {
                 Command::Expire { name }
             }
             Event::Unknown(cause) => Command::Unknown { name, grant, cause },
+            Event::Listens if self.setting != Setting::FailClosed => return None,
+            Event::Listens => Command::Listen { name, grant, span: Millis::from_secs(600) },
             Event::Fails => report(Marker::Incomplete, None),
             Event::TimesOutByName => {
                 let steps = Report { reason: Some("timeout_name".into()), ..Report::default() };

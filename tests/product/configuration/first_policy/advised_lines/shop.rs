@@ -11,8 +11,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
-use http::StatusCode;
 use http::request::Parts;
+use http::{Method, StatusCode};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -79,7 +79,9 @@ async fn execute(State(shop): State<Shop>, head: Parts, _body: Bytes) -> Respons
 
     let receipt = json!({ "id": 1, "result": action });
     match head.uri.path() {
-        "/proxied" => StatusCode::SERVICE_UNAVAILABLE.into_response(),
+        "/proxied" if head.method != Method::OPTIONS => {
+            StatusCode::SERVICE_UNAVAILABLE.into_response()
+        }
         "/own" => {
             let name = header(&head, "x-own-key").map_or_else(fresh_key, str::to_owned);
             // Only `verify` counts these, and it sends no action.
