@@ -21,11 +21,15 @@ struct Execution {
 
 impl Overdue {
     /// The receiver resolves when the execution must stop waiting. Drop it once that has ended.
-    pub(super) fn join(&self, slot: &Arc<InFlight>) -> oneshot::Receiver<()> {
+    /// Beyond `waits_max`, the oldest wait ends.
+    pub(super) fn join(&self, slot: &Arc<InFlight>, waits_max: usize) -> oneshot::Receiver<()> {
         let (hang_up, receiver) = oneshot::channel();
         let mut executions = self.lock();
         executions.retain(|execution| !execution.hang_up.is_closed());
         executions.push_back(Execution { slot: Arc::downgrade(slot), hang_up });
+        if executions.len() > waits_max {
+            executions.pop_front();
+        }
         receiver
     }
 
@@ -72,9 +76,8 @@ mod tests {
             running.push(Arc::new(slot));
         }
 
-        let [finished, mut oldest, mut newest] = [0, 1, 2].map(|at| running[at].wait_overdue());
+        let [finished, mut oldest, mut newest] = [0, 1, 2].map(|at| running[at].wait_overdue(16));
         drop(finished);
-        slots.give_memory_up(&Holder::new(&"other".into(), "web", "pay", true, Rivals::default()));
         let admitted = slots.acquire(&holder).await;
         assert!(admitted.is_ok());
         assert_eq!(oldest.try_recv(), Err(TryRecvError::Closed));
@@ -82,5 +85,16 @@ mod tests {
 
         let next = slots.acquire(&holder).await;
         assert!(next.is_ok() && slots.acquire(&holder).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn oldest_wait_ends_when_there_are_too_many() {
+        let slots = ExecutionSlots::new(16);
+        let holder = Holder::new(&"shop".into(), "web", "pay", true, Rivals::default());
+        let slot = Arc::new(slots.acquire(&holder).await.ok().unwrap());
+
+        let mut waits = [(); 3].map(|()| slot.wait_overdue(2));
+        let has_ended = waits.each_mut().map(|it| it.try_recv() == Err(TryRecvError::Closed));
+        assert_eq!(has_ended, [true, false, false]);
     }
 }

@@ -204,9 +204,11 @@ impl ExecutionSlots {
         self.slots.usage(Resource::Executions)
     }
 
-    /// Ends the oldest wait for a late response among the holder's like, whose request holds memory.
+    /// Ends a wait for a late response, whose request holds memory. The holder's own go first.
     pub(crate) fn give_memory_up(&self, holder: &Holder) {
-        self.idle.overdue.give_way(Some(holder.crowd()));
+        if !self.idle.overdue.give_way(Some(holder.crowd())) {
+            self.idle.overdue.give_way(None);
+        }
     }
 
     /// Waits until no execution is in flight. None waits for a late response meanwhile.
@@ -292,8 +294,8 @@ impl InFlight {
 
     /// Declares that the execution only waits for a late response, until the receiver is dropped.
     /// That resolves when it must stop waiting.
-    pub(crate) fn wait_overdue(self: &Arc<Self>) -> oneshot::Receiver<()> {
-        self.idle.overdue.join(self)
+    pub(crate) fn wait_overdue(self: &Arc<Self>, waits_max: usize) -> oneshot::Receiver<()> {
+        self.idle.overdue.join(self, waits_max)
     }
 
     pub(super) fn is_charged_to(&self, account: u64) -> bool {

@@ -25,7 +25,9 @@ impl Driver {
         if !self.resender.execution().is_listening() {
             self.overdue = None;
         } else if self.overdue.is_none() {
-            self.overdue = Some(self.in_flight.wait_overdue());
+            // Each wait keeps a connection, and new requests need the other half.
+            let waits_max = self.job.upstream.connections_max() / 2;
+            self.overdue = Some(self.in_flight.wait_overdue(waits_max));
             self.job.reservation = None;
             // An API that hangs must not get new keys until the first wait has ended.
             self.job.upstream.note_timeout();

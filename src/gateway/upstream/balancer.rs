@@ -206,6 +206,11 @@ impl Upstream {
         self.replicas.len() > 1
     }
 
+    /// How many connections the gateway may have to all its services.
+    pub(crate) fn connections_max(&self) -> usize {
+        self.pool.sockets_max
+    }
+
     pub(super) fn ranked(&self) -> Vec<Arc<Replica>> {
         self.rank(self.replicas.to_vec())
     }

@@ -52,7 +52,7 @@ pub(super) struct Pool {
     checkouts: Arc<Semaphore>,
     /// One permit per open socket, whether it is in use, idle or still closing.
     sockets: Arc<Semaphore>,
-    sockets_max: usize,
+    pub(super) sockets_max: usize,
     /// One permit per WebSocket tunnel.
     pub(super) tunnels: Arc<Semaphore>,
 }
