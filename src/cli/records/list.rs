@@ -132,6 +132,18 @@ impl Filters {
         !is_explicit && (self.is_search() || self.step.is_some())
     }
 
+    /// Whether only its path gives `record` the wanted reference, on a route that was not named.
+    /// That value may be the number of a shop or an account.
+    pub(super) fn may_mistake(&self, record: &Value) -> bool {
+        let Some(wanted) = self.reference.as_deref().filter(|_| self.operation.is_none()) else {
+            return false;
+        };
+        let references = record["references"].as_object().into_iter().flatten();
+        let equal = references.filter(|(_, it)| it.as_str().map(str::trim) == Some(wanted.trim()));
+        let names = Vec::from_iter(equal.map(|(name, _)| name));
+        !names.is_empty() && names.iter().all(|name| name.starts_with("path:"))
+    }
+
     /// Whether a filter makes the server search records in any state.
     fn is_search(&self) -> bool {
         self.keeps_journal

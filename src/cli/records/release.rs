@@ -38,6 +38,13 @@ pub(super) fn run(args: &ReleaseArgs) -> Result<(), CliError> {
     let queue_only = [("state", Some("indeterminate"))];
     args.filters.fetch(&args.api, &queue_only, None, usize::MAX, |records| {
         for record in records {
+            if args.filters.may_mistake(&record) {
+                return Err(CliError::Message(format!(
+                    "a request of {} has that reference only in its path, where it may name a shop \
+                     or an account; nothing was changed; choose the route with --operation",
+                    record["operation"]
+                )));
+            }
             let row = json!({ "record": record["record"], "fence": record["fence"] });
             rows += &format!("{row}\n");
         }

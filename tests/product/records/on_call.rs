@@ -155,6 +155,13 @@ fn search_finds_route_parameters_and_references_with_spaces() {
             let found = Admin("ops", cluster.api(0)).get(&format!("records?{query}")).await;
             assert_eq!(found["records"][0]["key"], key, "{query}");
         }
+        block(&cluster, refund("by-path", "A-6")).await;
+        let release = "records release --reference A-6 --reason checked --force";
+        let refusal = cluster.cli(&format!("{release} --api {}", cluster.api(0))).await;
+        assert!(refusal.unwrap_err().contains("--operation"));
+        let released = cli(&cluster, &format!("{release} --operation refunds")).await;
+        assert!(released.contains("1 awaiting a second approval"), "{released}");
+
         let shown = cli(&cluster, "records show A-2").await;
         assert!(shown.contains(r#"{"path:order":"A-2"}"#), "{shown}");
         assert!(!cli(&cluster, "policy advice").await.contains("no-references"));
