@@ -67,6 +67,8 @@ pub(crate) struct LookupRule {
     removed_header: Option<HeaderName>,
     /// The request headers that cannot lead the API to another account than the lookup's.
     covered_headers: Vec<HeaderName>,
+    /// The request headers that are part of a record's name, and so of its scoped key.
+    scope_headers: Vec<HeaderName>,
     /// What is wrong with the lookup unless it selects a derived or scoped key.
     ambiguity: Option<Flaw>,
     /// The tenants that the lookup is meant for, or `None` if it selects the tenant.
@@ -103,11 +105,7 @@ impl LookupRule {
         let differs_within_account = |it: &&Placeholder| {
             varies(it, operation) && !scope_by.iter().any(|source| reads(it, source, lookup))
         };
-        let is_key = |it: &&Placeholder| {
-            is_client_key(it)
-                || **it == Placeholder::UpstreamKey
-                || keys.client.iter().any(|source| reads(it, source, lookup))
-        };
+        let is_key = |it: &&Placeholder| is_client_key(it) || **it == Placeholder::UpstreamKey;
         let selects_upstream_key = selected.contains(&&Placeholder::UpstreamKey);
         let selects_key = selects_upstream_key
             || selected.iter().any(is_client_key)
@@ -139,6 +137,7 @@ impl LookupRule {
             is_declared_unique: lookup.is_unique,
             removed_header,
             covered_headers: selected_headers.chain(&policy.tenant_headers).cloned().collect(),
+            scope_headers: scope_by.iter().filter_map(Source::header).cloned().collect(),
             has_separate_callers: has_separate_callers(policy, operation),
             has_twin: twins(policy, operation, lookup).any(|other| has_own_keys(&other)),
             ambiguity,
@@ -204,6 +203,11 @@ impl LookupRule {
     /// Whether the lookup searches the account that a request's header of this name selects.
     pub(crate) fn covers_header(&self, name: &str) -> bool {
         self.covered_headers.iter().any(|covered| covered == name)
+    }
+
+    /// Whether requests that differ in this header have different scoped keys.
+    pub(crate) fn scopes_by_header(&self, name: &str) -> bool {
+        self.scope_headers.iter().any(|scoping| scoping == name)
     }
 
     /// Whether the lookup could find the request of a caller whom it does not expect, among those

@@ -191,6 +191,7 @@ fn only_a_reference_can_be_unique() {
     for (settings, lookup, is_valid) in [
         ("", "{/order}", true),
         ("", "{path:id}", true),
+        ("key_from = ['json:/order']", "{/order}", true),
         ("", "{key}", false),
         ("", "{header:Idempotency-Key}", false),
         ("scope_by = ['header:Account']", "{header:Account}/{upstream_key}", false),

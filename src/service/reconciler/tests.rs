@@ -257,6 +257,16 @@ fn miss_is_inconclusive_if_a_takeover_may_have_sent_other_values() {
 }
 
 #[test]
+fn miss_is_inconclusive_if_a_framework_may_have_shortened_the_path() {
+    for (path, is_conclusive) in
+        [("/shops/7.json", false), ("/shops/7;jsessionid=1", false), ("/shops/2027.01", true)]
+    {
+        let lookup = Stored { path, ..Stored::new() }.lookup("", "{key}&{path:id}").unwrap();
+        assert_eq!(lookup.values.doubt.is_none(), is_conclusive, "{path}");
+    }
+}
+
+#[test]
 fn miss_by_a_reference_needs_a_record_that_shows_its_account() {
     let doubt = Stored::new().lookup("", "{header:Order}").unwrap().values.doubt;
     assert!(doubt.is_some_and(|it| it.contains("account")));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
-use protocol::internal::reconcile::Attribution;
+use protocol::internal::reconcile::{Attribution, SearchedKey};
 use protocol::internal::record::Generation;
 use protocol::{RecordName, Scope};
 
@@ -20,6 +20,11 @@ const OTHER_VALUES: &str =
 
 const UNKNOWN_ACCOUNT: &str =
     "not found, but the record does not say whether its request named an account in a header";
+
+const DECORATED_SEGMENT: &str =
+    "not found, but the API may have removed a format or a ; parameter from the value in the path";
+
+const FORMATS: [&str; 6] = ["json", "xml", "html", "js", "turbo_stream", "api"];
 
 /// A record's values for placeholders.
 #[derive(Clone, Debug, Default)]
@@ -82,7 +87,7 @@ impl Values {
 
         let missing_account = missing_account(target, generation, details.method.is_some());
         let usual = target.rule.attribution(kind);
-        let attribution = Attribution {
+        let mut attribution = Attribution {
             names_account: missing_account.is_none(),
             // A webhook has one sender, although it is not authenticated here.
             is_name_shared: !target.is_webhook && is_name_shared(policy, name, generation),
@@ -93,7 +98,10 @@ impl Values {
             true => may_differ(was_taken_over).then(|| OTHER_VALUES.to_owned()),
             false => missing_account,
         };
-        Ok(Self {
+        // A miss may be in the wrong account, but a hit by a key that includes it cannot be.
+        attribution.names_account |=
+            attribution.key == SearchedKey::Scoped && is_scoped_by_account(target, generation);
+        let mut values = Self {
             attribution,
             doubt,
             spans_generations: !may_differ(true)
@@ -105,6 +113,24 @@ impl Values {
             request_id: details.request_id.clone().filter(|_| id_was_sent),
             path,
             references,
+        };
+        if values.doubt.is_none() && values.has_decorated_segment(target) {
+            values.doubt = Some(DECORATED_SEGMENT.to_owned());
+        }
+        Ok(values)
+    }
+
+    /// Whether the lookup sends a path segment of which a framework may have removed a part.
+    /// Servlet containers remove `;jsessionid=1`, and Rails removes `.json`.
+    fn has_decorated_segment(&self, target: &Target) -> bool {
+        let is_segment = |placeholder: &&Placeholder| match placeholder {
+            Placeholder::Reference(name) => name.starts_with("path:"),
+            other => matches!(other, Placeholder::PathSegment(_)),
+        };
+        let segments = target.settings.request.placeholders().filter(is_segment);
+        segments.filter_map(|it| self.get(it).ok()).any(|value| {
+            let format = value.rsplit_once('.').map(|(_, format)| format);
+            value.contains(';') || format.is_some_and(|it| FORMATS.contains(&it))
         })
     }
 
@@ -150,6 +176,13 @@ fn missing_account(target: &Target, generation: &Generation, is_http: bool) -> O
         "not found, but the request had the account header {name}; list \"header:{name}\" in \
          \"references\", and use it in the lookup"
     ))
+}
+
+/// Whether the record's name includes each account header that the lookup lacks.
+fn is_scoped_by_account(target: &Target, generation: &Generation) -> bool {
+    let is_known =
+        |name: &String| target.rule.covers_header(name) || target.rule.scopes_by_header(name);
+    account_headers(generation.print.context()).is_some_and(|names| names.iter().all(is_known))
 }
 
 /// Whether the record belongs to one of several callers, as middleware's do under any policy.
