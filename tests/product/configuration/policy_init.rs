@@ -67,7 +67,7 @@ fn references_belong_to_the_routes_just_before_them() {
 }
 
 #[test]
-fn lookup_asks_for_the_references_or_else_the_parameters_of_its_route() {
+fn lookup_asks_for_the_references_and_the_parameters_of_its_route() {
     let lookup = |flags: &[&str]| settings(flags)["operation"][0]["reconcile"].take();
     let by_field =
         lookup(&["--money=POST /pay", "--reference=/order/id", "--lookup=http://a/paid"]);
@@ -77,8 +77,12 @@ fn lookup_asks_for_the_references_or_else_the_parameters_of_its_route() {
     });
     assert_eq!(by_field, expected);
 
+    let in_shop = lookup(&["--money=POST /{shop}/pay", "--reference=/id", "--lookup=http://a/"]);
+    assert_eq!(in_shop["url"], "http://a/?id={/id}&shop={path:shop}");
+
     for (url, expected) in [
         ("http://a/paid?v=1", "http://a/paid?v=1&id={path:id}"),
+        ("http://a/paid?order=", "http://a/paid?order={path:id}"),
         ("http://a/orders/{path:id}", "http://a/orders/{path:id}"),
     ] {
         assert_eq!(lookup(&["--money=POST /orders/{id}/pay", "--lookup", url])["url"], expected);

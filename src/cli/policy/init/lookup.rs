@@ -17,24 +17,26 @@ not_found = { "/paid" = false }
 release_after = "1m"
 # How long your provider is sure to show a charge. After a restore, it must exceed the backup's age.
 max_age = "30d"
-# If an order is paid at most once, remove the # below. A charge then completes the blocked key.
-# Otherwise the charge may be that of an earlier request, and the key waits for an operator.
+# If no two orders have the same number, even those of different users, and each is paid at most
+# once, remove the # below. A charge then completes the blocked key. Otherwise the charge may be
+# that of another request, and the key waits for an operator.
 # unique = true
 "#;
 
-/// Without placeholders, `url` gets a query with the `references`, or else with the parameters of
-/// the `route`.
+/// Without placeholders, `url` gets a query with the `references` and the `route`'s parameters.
 pub(super) fn table(url: &str, route: &str, references: &[String]) -> String {
-    let parameters = || {
-        let route = Route::parse(route).ok();
-        let parameters = route.iter().flat_map(Route::segment_parameters);
-        Vec::from_iter(parameters.map(|parameter| format!("path:{}", parameter.name)))
-    };
-    let fields = if references.is_empty() { parameters() } else { references.to_vec() };
+    let route = Route::parse(route).ok();
+    let parameters = route.iter().flat_map(Route::segment_parameters);
+    let parameters = parameters.map(|parameter| format!("path:{}", parameter.name));
+    let fields = Vec::from_iter(references.iter().cloned().chain(parameters));
     let pairs = Vec::from_iter(fields.iter().map(|it| format!("{}={{{it}}}", query_name(it))));
 
     let url = match url.contains('?') {
         _ if url.contains('{') || pairs.is_empty() => url.to_owned(),
+        true if url.ends_with('=') => {
+            let others = String::from_iter(pairs[1..].iter().map(|pair| format!("&{pair}")));
+            format!("{url}{{{}}}{others}", fields[0])
+        }
         true => format!("{url}&{}", pairs.join("&")),
         false => format!("{url}?{}", pairs.join("&")),
     };
