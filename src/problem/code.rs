@@ -280,8 +280,8 @@ impl Code {
                  runs only when its client sends it again."
             }
             Self::ResponseNotReplayable => {
-                "The request was executed, but its response is not stored, as when it was too large. \
-                 Fetch the result from Location, if present, or look it up in the API."
+                "The request was executed, but its response is not stored, as when it was too \
+                 large. Fetch the result from Location, if present, or look it up in the API."
             }
             Self::ReplayRedirect => {
                 "The request was executed. This operation does not replay responses; fetch the \

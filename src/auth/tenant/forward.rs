@@ -165,7 +165,7 @@ impl Forwarder {
         };
         let check = || Box::pin(self.ask(head, &credentials, Purpose::CheckPieces));
         let mut answer = check().await;
-        // Only an error that repeats itself, around an answer without them, is blamed on the pieces.
+        // The pieces are blamed only for two errors around an answer without them.
         if let Some(without_pieces) =
             credentials.beside_pieces().filter(|_| answer.may_blame_cookies)
         {

@@ -154,7 +154,8 @@ pub(super) const LOOKUP_IS_AMBIGUOUS: &str = "What the lookup finds may belong t
 
 pub(super) const LOOKUP_MAY_MISS_CHARGE: &str = "If the handler dies between a charge and its \
     commit, a lookup that reads only your database releases the key, and the retry pays again. \
-    Test that with --provider, and a --count of its charges. Without a provider, pass only --count.";
+    Test that with --provider, and a --count of its charges. Without a provider, pass only \
+    --count.";
 
 pub(super) const LOOKUP_UNSENT: &str = "Point the lookup's \"url\" at the test instance, give \
     the request every value that it needs, and pass its secrets with --secrets-dir.";

@@ -2,9 +2,9 @@
 //!
 //! Suppose that an API is in maintenance mode, and answers everything with 503. On a money route,
 //! each of those answers blocks a key. A route that has blocked one is therefore *suspect* until a
-//! later request succeeds. Before a new key goes to a suspect route, the gateway consults the health
-//! checks and, after a 503, sends `OPTIONS` to the same host and path. If either shows an outage,
-//! the key is refused unsent, and its client retries.
+//! later request succeeds. Before a new key goes to a suspect route, the gateway consults the
+//! health checks and, after a 503, sends `OPTIONS` to the same host and path. If either shows an
+//! outage, the key is refused unsent, and its client retries.
 //!
 //! A probe or a check may be wrong, so one key a minute is sent anyway. Neither ever frees a key.
 

@@ -153,7 +153,7 @@ fn exception_of_older_owin_on_its_marker_is_no_failure() {
     });
 }
 
-/// With `customErrors`, ASP.NET turns the exception into a redirect. The basket alone names a guest.
+/// With `customErrors`, ASP.NET redirects after the exception. The basket alone names a guest.
 #[test]
 fn owin_user_is_not_named_after_a_basket_if_the_marker_is_refused() {
     run(async {
