@@ -131,7 +131,7 @@ pub enum Command {
         name: RecordName,
         /// The grant whose outcome is unknown.
         grant: Grant,
-        /// The time from the grant until the holder hangs up, or has hung up.
+        /// The time from the grant until the holder hangs up at the latest, or had a response.
         span: Millis,
     },
     /// Resolves an indeterminate record on behalf of an operator.

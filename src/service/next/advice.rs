@@ -19,8 +19,8 @@ pub(crate) fn advice(reason: Reason, generation: &Generation) -> &'static str {
     match reason {
         Reason::Running => "An attempt is running.",
         Reason::LateResponse => {
-            "The request has timed out, but its handler may still be running. The gateway waits \
-             for the response, which completes the key."
+            "The request has timed out, but its handler may still be running. If its gateway is \
+             still connected, the response completes the key."
         }
         Reason::OutcomeUnknown | Reason::Quarantined if lookup == Some(LookupResult::Ambiguous) => {
             "The lookup has found an outcome with this request's values, but it may be that of \

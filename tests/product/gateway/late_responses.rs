@@ -100,11 +100,11 @@ fn response_completes_a_payment_that_a_lookup_or_an_operator_would_have_released
 }
 
 #[test]
-fn wait_ends_with_a_late_error_or_a_shutdown_and_leaves_the_key_blocked() {
+fn late_error_shortens_the_deadline_and_a_shutdown_ends_only_the_wait() {
     run(async {
         let upstream = Upstream::start().await;
         let mut cluster = start(&upstream).await;
-        let failing = Order::new("failing").path("/orders?hold=5000&status=502");
+        let failing = Order::new("failing").path("/orders?hold=5000&status=503");
         let hanging = Order::new("hanging").path("/orders?gated");
         tokio::join!(time_out(&cluster, &failing), time_out(&cluster, &hanging));
 
@@ -115,10 +115,9 @@ fn wait_ends_with_a_late_error_or_a_shutdown_and_leaves_the_key_blocked() {
         assert!(began.elapsed() < Duration::from_secs(30), "the shutdown has waited");
         cluster.start(0, &[]);
         cluster.ready().await;
-        for order in [failing, hanging] {
-            assert!(needs_operator(&cluster, &order.key).await);
-            assert!(seconds_until_releasable(&record(&cluster, &order.key).await) < 60);
-            assert_eq!(order.post(cluster.gateway(0)).await.code(), "outcome-indeterminate");
-        }
+        assert!(seconds_until_releasable(&record(&cluster, "failing").await) < 60);
+        assert_eq!(failing.post(cluster.gateway(0)).await.code(), "outcome-indeterminate");
+        assert_eq!(seconds_until_releasable(&record(&cluster, "hanging").await), 601);
+        assert_eq!(hanging.post(cluster.gateway(0)).await.code(), "key-in-progress");
     });
 }

@@ -132,7 +132,7 @@ pub(super) fn unknown(
 }
 
 /// Marks the outcome as unknown after a timeout, and notes when the holder hangs up. The holder
-/// sends a shorter `span` only after it has done so, so the order of its commands does not matter.
+/// sends a shorter `span` only after a response, so the order of its commands does not matter.
 pub(super) fn listen(
     context: &Context,
     row: Row<'_>,

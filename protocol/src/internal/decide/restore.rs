@@ -126,9 +126,10 @@ impl Generation {
             .with_journal(Journal::restore)
             .with_journal(Journal::note_used)
             .postponed(Some(Obstacle::Restored), None);
-        // A holder that still listens tells this shard so, or hangs up within the usual drain.
+        // The deadline for a late response stays, although it now counts from the restore.
         if let Some(trail) = &mut restored.trail {
-            trail.listens_for = Millis::ZERO;
+            trail.listens_for =
+                self.listens_until().map_or(Millis::ZERO, |it| it.since(context.now));
         }
         // The holder may take its attempt for the only one, and store a rejection without a marker.
         restored.holder = restored.holder.filter(|_| self.journal.is_none());

@@ -217,7 +217,11 @@ impl Execution {
             {
                 self.decide(grant, Decision::Complete(response), None, actions);
             }
-            _ => self.note_hung_up(now, grant, actions),
+            // A proxy sends these while its server may still be working.
+            Upstream::Answered { status, .. } if !matches!(status, 502 | 504) => {
+                self.note_handler_ended(now, grant, actions);
+            }
+            _ => self.note_hung_up(actions),
         }
     }
 
@@ -226,17 +230,15 @@ impl Execution {
         if let Phase::Deciding(deciding) = &mut self.phase
             && deciding.open.take_if(|open| open.until <= now).is_some()
         {
-            let grant = deciding.grant;
             actions.push(Action::CloseUpstream);
-            self.note_hung_up(now, grant, actions);
         }
         match self.phase {
             Phase::Deciding(ref deciding) if deciding.retry.is_due(now) => {
                 self.decide_again(actions);
             }
-            Phase::Lingering { grant, open } if open.until <= now => {
+            Phase::Lingering { open, .. } if open.until <= now => {
                 actions.push(Action::CloseUpstream);
-                self.note_hung_up(now, grant, actions);
+                self.finish(actions);
             }
             Phase::Lingering { grant, open }
                 if self.asks_again_at(open).is_some_and(|at| at <= now) =>

@@ -12,7 +12,8 @@
 //! - Repeat that command, and trust each acknowledgement for only a lease and `max_execution`.
 //!   *Prevents:* the gateway outlives its cluster, and a restored shard, which knows no deadline,
 //!   releases the key.
-//! - After hanging up early, say so once. If that is lost, the key only waits longer.
+//! - Shorten the deadline only after the API's own response. If that command is lost, the key only
+//!   waits longer. *Prevents:* a handler that outlives its connection runs beside its retry.
 //!
 //! [`Command::Listen`]: crate::internal::Command::Listen
 
@@ -27,7 +28,7 @@ use super::{Action, Execution, Phase};
 /// The state of an execution that may wait for a late response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Listening {
-    /// The time from the claim until the connection is closed.
+    /// The time from the claim until the handler counts as finished.
     pub(super) span: Millis,
     /// When the latest `Listen` was first submitted.
     pub(super) asked_at: Millis,
@@ -90,16 +91,27 @@ impl Execution {
         self.decide(grant, Decision::Unknown(UnknownCause::TimedOut), Some(open), actions);
     }
 
-    /// Continues after the open connection has ended without an outcome.
-    pub(super) fn note_hung_up(&mut self, now: Millis, grant: Grant, actions: &mut Vec<Action>) {
+    /// Continues after a response that is no outcome.
+    pub(super) fn note_handler_ended(
+        &mut self,
+        now: Millis,
+        grant: Grant,
+        actions: &mut Vec<Action>,
+    ) {
         let elapsed = now.minus(self.first_send);
         match &mut self.listening {
             Some(listening) if elapsed < listening.span => {
                 listening.span = elapsed;
                 self.decide(grant, Decision::Unknown(UnknownCause::TimedOut), None, actions);
             }
-            _ if matches!(self.phase, Phase::Lingering { .. }) => self.finish(actions),
-            _ => {}
+            _ => self.note_hung_up(actions),
+        }
+    }
+
+    /// Continues after the open connection has ended. The recorded deadline stays.
+    pub(super) fn note_hung_up(&mut self, actions: &mut Vec<Action>) {
+        if matches!(self.phase, Phase::Lingering { .. }) {
+            self.finish(actions);
         }
     }
 

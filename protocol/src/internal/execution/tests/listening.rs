@@ -80,13 +80,11 @@ fn without_an_acknowledgement_the_connection_ends_with_the_lease() {
     life.sleep();
     assert!(life.now <= BEGUN + MAX_EXECUTION + LEASE);
     assert_eq!(life.next(), Action::CloseUpstream);
-    life.listens_for(life.now - BEGUN);
 
     // The unknown outcome itself is still reported until the shard has it.
     life.fail(Failure::Indefinite);
-    let span = life.now - BEGUN;
     life.sleep();
-    life.listens_for(span);
+    life.listens_for(SPAN);
     life.reply(RECORDED);
     life.ends();
 }
@@ -100,21 +98,22 @@ fn an_acknowledgement_lasts_for_one_usual_drain_period() {
     life.sleep();
     assert_eq!(life.now, BEGUN + 2 * MAX_EXECUTION + LEASE);
     assert_eq!(life.next(), Action::CloseUpstream);
-    life.listens_for(life.now - BEGUN);
     life.fail(Failure::Indefinite);
     life.ends();
 }
 
 #[test]
-fn an_early_end_shortens_the_deadline() {
-    let error = Upstream::Answered { status: 500, disposition: Disposition::Unknown };
-    for news in [Upstream::Broken, error] {
+fn only_the_handlers_own_response_shortens_the_deadline() {
+    let error = |status| Upstream::Answered { status, disposition: Disposition::Unknown };
+    for (news, has_ended) in [(error(500), true), (error(504), false), (Upstream::Broken, false)] {
         let mut life = Life::timed_out();
         life.reply(RECORDED);
         life.at(BEGUN + 80_000).upstream(news);
-        life.listens_for(80_000);
-        assert!(!life.execution.is_listening());
-        life.reply(RECORDED);
+        if has_ended {
+            life.listens_for(80_000);
+            assert!(!life.execution.is_listening());
+            life.reply(RECORDED);
+        }
         life.ends();
     }
 }
