@@ -176,7 +176,7 @@ struct ResolveArgs {
     #[arg(long, required_unless_present = "file")]
     reason: Option<String>,
     /// Release even if the request may still be executing, or be pending at the API
-    #[arg(long, requires = "released")]
+    #[arg(long, conflicts_with = "completed")]
     force: bool,
     /// Give the retry a new derived key, which providers cannot recognize as a duplicate
     #[arg(long, requires = "released", conflicts_with = "completed")]
