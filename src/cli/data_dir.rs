@@ -79,6 +79,12 @@ impl DataDir {
         if is_foreign { Err(failed(&self.root)(why)) } else { Ok(()) }
     }
 
+    /// Keeps the lock until the process exits. A successor could otherwise get it while this
+    /// process still has the node's own directory open, and would fail.
+    pub(super) fn lock_until_exit(&self) -> Result<(), CliError> {
+        self.lock.try_clone().map(std::mem::forget).map_err(failed(&self.root))
+    }
+
     /// Whether no node has run here.
     pub(super) fn is_new(&self) -> bool {
         !has_node(&self.path(NODE_DATA))

@@ -56,6 +56,7 @@ pub(super) fn prepare(node: &NodeOptions, policy: Option<PathBuf>) -> Result<Set
     refuse_empty(file.as_deref().unwrap_or(Path::new("")), &text).map_err(ConfigError::from)?;
     let key_ids = key_ids()?;
     let dir = DataDir::open(&node.data_dir)?;
+    dir.lock_until_exit()?;
     if let Some(reason) = obstacle(node, &dir, &key_ids)? {
         return Err(CliError::Message(reason));
     }
