@@ -23,7 +23,7 @@ const LATENCY_MS: u64 = 3000;
 const OPERATIONS: [(&str, &str, &str); 4] = [
     ("reconciled", "", "lookup/{tenant}/{upstream_key}"),
     ("any-tenant", "", "lookup/{upstream_key}"),
-    ("any-account", r#"scope_by = ["header:X-Account"]"#, "lookup/{tenant}/{upstream_key}"),
+    ("any-account", r#"scope_by = ["header:X-Account"]"#, "lookup/{tenant}/{upstream_key}?any"),
     ("wrong-url", "money = true", "mistyped/{tenant}/{upstream_key}"),
 ];
 
