@@ -109,6 +109,8 @@ impl World {
             unfinished.extend(self.queue().await?);
             let is_promised = |record: &&Value| match record["next"]["actor"].as_str() {
                 Some("client" | "operator") => false,
+                // The wait for a late response lasts longer than a run.
+                Some("attempt") => record["next"]["reason"] != "late_response",
                 Some("nobody") => !self.plan.sets(Setting::Expire),
                 _ => true,
             };
