@@ -169,6 +169,27 @@ fn search_finds_route_parameters_and_references_with_spaces() {
 }
 
 #[test]
+fn forced_file_leaves_its_blank_rows_blocked() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = shop(&upstream).await;
+        let mut rows = "record,fence,verdict\n".to_owned();
+        for (key, verdict) in [("unpaid", "released"), ("unclear", "")] {
+            let record = block(&cluster, payment(key, key)).await;
+            let id = record["record"].as_str().unwrap();
+            rows += &format!("{id},{},{verdict}\n", record["fence"]);
+        }
+        fs::write(cluster.folder.path().join("blocked.csv"), rows).unwrap();
+
+        cli(&cluster, "records resolve --file blocked.csv --reason checked --force").await;
+        for (key, executions) in [("unpaid", 2), ("unclear", 1)] {
+            payment(key, key).post(cluster.gateway(0)).await;
+            assert_eq!(upstream.executions(key), executions, "{key}");
+        }
+    });
+}
+
+#[test]
 fn late_decision_learns_who_decided_and_long_reasons_are_approved() {
     run(async {
         let upstream = Upstream::start().await;

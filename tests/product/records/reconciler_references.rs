@@ -68,12 +68,13 @@ struct Payment<'a> {
     key: &'a str,
     order: &'a str,
     account: Option<&'a str>,
+    cookie: Option<&'a str>,
 }
 
 impl<'a> Payment<'a> {
     /// Alice pays the order that is named like her key.
     fn new(path: &'a str, key: &'a str) -> Self {
-        Self { user: "alice", path, key, order: key, account: None }
+        Self { user: "alice", path, key, order: key, account: None, cookie: None }
     }
 
     async fn post(self, gateway: SocketAddr) -> HttpResponse {
@@ -84,6 +85,7 @@ impl<'a> Payment<'a> {
             ("content-type", "application/json"),
         ];
         headers.extend(self.account.map(|account| ("stripe-account", account)));
+        headers.extend(self.cookie.map(|cookie| ("cookie", cookie)));
         let body = json!({ "order": self.order }).to_string();
         send(gateway, Method::POST, self.path, &headers, body).await.unwrap()
     }
@@ -201,5 +203,21 @@ fn only_caller_gets_the_response_of_a_unique_order_and_never_of_an_earlier_insta
 
         let second = Payment { user, order: "paid-1", ..Payment::new("/instalments", "lost-1") };
         assert_eq!(fixture.settle(second).await.code(), "outcome-indeterminate");
+    });
+}
+
+#[test]
+fn user_behind_an_api_key_gets_no_other_users_response_although_the_session_is_ignored() {
+    run(async {
+        let callers = policy(&["a"], "[defaults]\nfingerprint.ignore = ['cookie:sessionid']\n");
+        let fixture = Fixture::start(&callers, &[("/pay", BY_ORDER, UNIQUE)]).await;
+        let user = &api_key("a");
+
+        for (key, session) in [("paid-1", "sessionid=alice"), ("lost-1", "sessionid=bob")] {
+            let cookie = Some(session);
+            let payment = Payment { user, cookie, order: "7", ..Payment::new("/pay", key) };
+            assert_eq!(fixture.settle(payment).await.code(), "response-not-replayable");
+        }
+        assert_eq!(fixture.paid("7"), 1);
     });
 }

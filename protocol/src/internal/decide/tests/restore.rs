@@ -46,6 +46,16 @@ fn backup_overwrites_no_record_and_brings_no_shadow_record() {
 }
 
 #[test]
+fn restore_keeps_the_deadline_of_a_late_response() {
+    let waiting = plain(QUEUED).with_trail(|trail| trail.listens_for = DAY);
+    let restored = written(loaded(waiting.clone()));
+    assert_ne!(restored.granted_at, waiting.granted_at);
+    assert_eq!(restored.drained_at(), waiting.drained_at());
+
+    assert_eq!(written(loaded(plain(QUEUED))).listens_until(), None);
+}
+
+#[test]
 fn backups_tombstone_is_kept_only_for_its_history() {
     let bare = plain(QUEUED).to_tombstone(&CONTEXT);
     let audited = Tombstone { history: vec![decision(1)], ..bare.clone() };
