@@ -50,7 +50,8 @@ pub(super) fn read_ahead(body: Body) -> Body {
 
 async fn relay(mut body: Body, client: &mpsc::Sender<Next>) -> Result<(), axum::Error> {
     while let Ok(place) = timeout(PAUSE_MAX, client.reserve()).await {
-        let (Ok(place), Some(frame)) = (place, body.frame().await) else { return Ok(()) };
+        let Ok(place) = place else { return Ok(()) };
+        let Some(frame) = body.frame().await else { return Ok(()) };
         place.send(Ok(frame?));
     }
 

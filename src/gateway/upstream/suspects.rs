@@ -21,7 +21,7 @@ use super::Upstream;
 
 const TRIAL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How many routes are told apart.
+/// The most suspect routes that a service keeps.
 const TRACKED_MAX: usize = 256;
 
 /// The headers by which an API selects a site. None of them says who the caller is.

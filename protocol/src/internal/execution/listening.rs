@@ -10,7 +10,7 @@
 //! - Listen beyond the lease only after the shard has acknowledged [`Command::Listen`]. *Prevents:*
 //!   an operator or a lookup releases the key while its handler runs.
 //! - Repeat that command, and trust each acknowledgement for only a lease and `max_execution`.
-//!   *Prevents:* the gateway outlives its cluster, and a restored shard, which knows no deadline,
+//!   *Prevents:* the gateway outlives its cluster, and a shard whose backup lacks the deadline
 //!   releases the key.
 //! - Shorten the deadline only after the API's own response. If that command is lost, the key only
 //!   waits longer. *Prevents:* a handler that outlives its connection runs beside its retry.
