@@ -50,6 +50,10 @@ dependencies() {
     fi
 }
 
+documentation_comments() {
+    RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --document-private-items --keep-going --locked --quiet
+}
+
 lint() {
     step "format" cargo fmt --all --check
     step "shape" shape
@@ -67,7 +71,7 @@ project() {
     step "benchmark tools" benchmark_tools
     # Test targets enable the feature `testing`, so only this run sees the code that is released.
     step "clippy, as released" cargo clippy --workspace --locked --quiet -- -D warnings
-    step "docs and public API" scripts/ci/public-api.sh
+    step "rustdoc" documentation_comments
 }
 
 # Running the README's own command keeps the README from promising another.

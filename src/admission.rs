@@ -34,7 +34,7 @@ mod shares;
 mod slots;
 pub(crate) mod usage;
 
-pub use budget::BodyMemory;
+pub(crate) use budget::BodyMemory;
 pub(crate) use budget::{MemoryFull, Reservation};
 pub(crate) use headroom::{CODE_BYTES, Headroom};
 pub(crate) use holder::{Holder, Rivals};

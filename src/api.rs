@@ -30,12 +30,10 @@ mod claims;
 mod console;
 mod extract;
 pub(crate) mod health;
-pub mod metrics;
+pub(crate) mod metrics;
 mod openapi;
 pub(crate) mod record_view;
 mod sso;
-
-pub use crate::compat::backend::router;
 
 pub(crate) use admin::{requests, responses};
 
@@ -75,8 +73,8 @@ impl ProcessState {
     }
 }
 
-/// Like [`router`], for the next policy of a running process.
-pub(crate) fn next_router(
+/// The router of the API under `policy`. Bodies take their memory from `memory`.
+pub(crate) fn router(
     process: &mut ProcessState,
     backend: Store,
     policy: Arc<Policy>,

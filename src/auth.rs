@@ -1,9 +1,9 @@
 //! Authenticates tenants and administrators.
 
-pub mod admin;
+pub(crate) mod admin;
 mod discovery;
 mod endpoint;
 mod jwks_url;
 pub(crate) mod published;
-pub mod tenant;
+pub(crate) mod tenant;
 mod token;

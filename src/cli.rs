@@ -197,7 +197,6 @@ enum CliError {
 }
 
 /// Sets the commit that [`run`] reports. Only the `oncegate` binary calls this.
-#[doc(hidden)]
 pub fn set_commit(commit: &'static str) {
     build::set_commit(commit);
 }

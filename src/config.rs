@@ -22,8 +22,6 @@ use protocol::record::{OnUnknown, RecordPolicy, Retention};
 use crate::net::tls::{ClientTls, PeerFiles, ServerFiles};
 use crate::problem::Style;
 
-#[doc(hidden)]
-pub use crate::compat::config::*;
 pub(crate) use auth::TENANT_PLACEHOLDER;
 pub(crate) use auth::options::{
     AuthOptions, CredentialSource, Endpoint, ForwardAuth, ForwardCaller, ForwardTarget,
@@ -394,17 +392,13 @@ impl Operation {
         self.headers.iter().chain(of_fields)
     }
 
-    /// Like [`Self::terms`], as the internal type.
-    pub(crate) fn record_policy(&self) -> protocol::internal::RecordPolicy {
-        self.terms().into()
-    }
-
     /// The policy stored with this operation's records.
-    pub fn terms(&self) -> RecordPolicy {
+    pub fn record_policy(&self) -> RecordPolicy {
         RecordPolicy {
             retention: self.retention,
             on_unknown: self.on_unknown,
             max_execution: self.max_execution,
+            expires_unknown: false,
         }
     }
 }

@@ -19,7 +19,7 @@ pub(crate) mod grant_proof;
 mod headers;
 mod live_stream;
 mod loops;
-pub mod metrics;
+pub(crate) mod metrics;
 mod open_requests;
 mod passthrough;
 mod pipeline;
@@ -41,7 +41,6 @@ mod websocket;
 #[cfg(test)]
 mod tests;
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,16 +50,14 @@ use axum::response::IntoResponse;
 use axum::routing::{MethodFilter, any_service};
 use http::HeaderMap;
 use http::request::Parts;
-use tokio::sync::Semaphore;
 
 use auth_upstream::ApiReplicas;
 use open_requests::OpenRequests;
 use upstream::Upstream;
 pub(crate) use upstream::Upstreams;
 
-use crate::admission::{BodyMemory, EXECUTIONS_MIN, ExecutionSlots, Rivals};
+use crate::admission::{BodyMemory, ExecutionSlots, Rivals};
 use crate::auth::tenant::{AuthUpstream, Tenants};
-use crate::config::process::upstream::GatewayOptions;
 use crate::config::terms::TermsPage;
 use crate::config::{GatewaySettings, Policy, RouteMatch};
 use crate::net::listener::{Client, HeaderProbe};
@@ -93,12 +90,9 @@ struct Resources {
 }
 
 /// The gateway of one process. Clones share it.
-///
-/// `B` only records the type of backend that [`Gateway::new`] was given.
 #[derive(Clone)]
-pub struct Gateway<B = ()> {
+pub(crate) struct Gateway {
     shared: Arc<Shared>,
-    backend: PhantomData<B>,
 }
 
 struct Shared {
@@ -115,23 +109,9 @@ struct Shared {
     forecast: Forecast,
 }
 
-impl<B> Gateway<B> {
+impl Gateway {
     /// Creates a gateway that submits claims to `backend` and charges bodies to `memory`.
-    pub(crate) fn with_store(
-        backend: Store,
-        policy: Arc<Policy>,
-        tenants: Tenants,
-        settings: GatewaySettings,
-        memory: BodyMemory,
-    ) -> Self {
-        let (options, unlimited) = (GatewayOptions::default(), Semaphore::MAX_PERMITS);
-        let upstreams = Upstreams::new(&settings, &options, unlimited, 0, backend.boot_clock());
-        let slots = Arc::new(ExecutionSlots::new(EXECUTIONS_MIN));
-        Self::with_upstreams(backend, policy, tenants, settings, memory, slots, Arc::new(upstreams))
-    }
-
-    /// Like [`Self::with_store`], with `upstreams` in place of the one in `settings`.
-    pub(crate) fn with_upstreams(
+    pub(crate) fn new(
         backend: Store,
         policy: Arc<Policy>,
         tenants: Tenants,
@@ -154,7 +134,7 @@ impl<B> Gateway<B> {
 
     /// Creates a gateway for a new policy that shares this one's connection pool and limits on
     /// executions and memory.
-    pub fn under(&self, policy: Arc<Policy>, tenants: Tenants) -> Self {
+    pub(crate) fn under(&self, policy: Arc<Policy>, tenants: Tenants) -> Self {
         tenants.inherit(&self.shared.tenants);
         let Shared { backend, settings, resources, .. } = &*self.shared;
         Self::over(backend.clone(), policy, tenants, settings.clone(), resources.clone())
@@ -201,13 +181,12 @@ impl<B> Gateway<B> {
             latencies,
             traffic,
         };
-        Self { shared: Arc::new(shared), backend: PhantomData }
+        Self { shared: Arc::new(shared) }
     }
 
     /// The router to serve on a [listener](crate::net::listener).
-    pub fn router(&self) -> Router {
-        let gateway = Gateway { shared: Arc::clone(&self.shared), backend: PhantomData };
-        let router = Router::new().fallback(serve).with_state(gateway);
+    pub(crate) fn router(&self) -> Router {
+        let router = Router::new().fallback(serve).with_state(self.clone());
         match &self.shared.policy.cors {
             Some(cors) => cors::rendered(router, cors, &self.shared.policy),
             None => router,
@@ -235,7 +214,7 @@ impl<B> Gateway<B> {
 
     /// Waits up to `within` for in-flight executions and returns whether all finished. Call this
     /// after the listener stops. Abandoned executions are handled by lease expiry.
-    pub async fn drain(&self, within: Duration) -> bool {
+    pub(crate) async fn drain(&self, within: Duration) -> bool {
         tokio::time::timeout(within, self.shared.resources.executions.drained()).await.is_ok()
     }
 }

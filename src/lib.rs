@@ -2,28 +2,24 @@
 //!
 //! The edge translates a request into a [`Command`](protocol::Command) and an
 //! [`Outcome`](protocol::Outcome) into a response; the cluster makes every decision. There are two
-//! entry points: the [`gateway`], a reverse proxy in front of an upstream, and the claims [`api`]
+//! entry points: the `gateway`, a reverse proxy in front of an upstream, and the claims `api`
 //! for services that run the work themselves.
 //!
-//! Modules are layered, and each imports only from those before it: [`telemetry`], [`problem`],
-//! `admission`, [`net`], `protocols`, [`config`], [`auth`], [`service`], then [`gateway`] and
-//! [`api`], `server`, [`cli`].
+//! Modules are layered, and each imports only from those before it: `telemetry`, `problem`,
+//! `admission`, `net`, `protocols`, [`config`], `auth`, `service`, then `gateway` and
+//! `api`, `server`, [`cli`].
 
 #![forbid(unsafe_code)]
 
 mod admission;
-pub mod api;
-pub mod auth;
+mod api;
+mod auth;
 pub mod cli;
-mod compat;
 pub mod config;
-pub mod gateway;
-pub mod net;
-pub mod problem;
+mod gateway;
+mod net;
+mod problem;
 mod protocols;
 mod server;
-pub mod service;
-pub mod telemetry;
-
-#[doc(hidden)]
-pub use compat::root::*;
+mod service;
+mod telemetry;

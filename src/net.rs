@@ -1,6 +1,6 @@
 //! I/O without idempotency logic: listeners, clients, TLS, bodies, files and graceful shutdown.
 
-pub mod body;
+pub(crate) mod body;
 pub(crate) mod client;
 pub(crate) mod connection_auth;
 pub(crate) mod event_stream;
@@ -12,7 +12,7 @@ pub(crate) mod http1_sender;
 pub(crate) mod idle;
 pub(crate) mod json;
 pub(crate) mod json_rpc;
-pub mod listener;
+pub(crate) mod listener;
 pub(crate) mod object_storage;
 pub(crate) mod offload;
 pub(crate) mod otlp;
@@ -21,7 +21,7 @@ pub(crate) mod raw_json;
 pub(crate) mod read_buffers;
 pub(crate) mod resolver;
 pub(crate) mod rpc;
-pub mod shutdown;
+pub(crate) mod shutdown;
 pub(crate) mod surrogates;
 pub(crate) mod text_file;
-pub mod tls;
+pub(crate) mod tls;

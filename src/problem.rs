@@ -5,19 +5,17 @@
 //! same host; see [`page()`].
 
 use axum::response::{IntoResponse, Response};
-use cluster::internal::ClaimError;
-use cluster::{Bottleneck, Certainty, SubmitError};
+use cluster::{Bottleneck, Certainty, ClaimError, SubmitError};
 use http::header::{ALLOW, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use protocol::internal::Outcome;
 use protocol::key::{KeyError, NaturalKeyError};
-use protocol::{Millis, Timestamp};
+use protocol::{Millis, Outcome, Timestamp};
 use serde_json::Value;
 
 pub(crate) use browser::Audience;
-pub use code::{Code, Executed};
-pub use page::{PAGES, page};
-pub use style::{ErrorBody, PROBLEM, Style};
+pub(crate) use code::{Code, Executed};
+pub(crate) use page::{PAGES, page};
+pub(crate) use style::{ErrorBody, PROBLEM, Style};
 pub(crate) use style::{SHOULD_RETRY, Summary, TRANSIENT_ERROR, read_problem_header};
 
 use crate::telemetry::metrics::api::{PROBLEM_CAUSES, PROBLEMS};
@@ -32,7 +30,7 @@ mod style;
 mod tests;
 
 /// The media type of a problem.
-pub const MEDIA_TYPE: HeaderValue = HeaderValue::from_static("application/problem+json");
+pub(crate) const MEDIA_TYPE: HeaderValue = HeaderValue::from_static("application/problem+json");
 
 /// `Retry-After` for a 503. A new leader is elected within two seconds.
 const UNAVAILABLE_RETRY: Millis = Millis::from_secs(1);

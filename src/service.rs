@@ -3,7 +3,7 @@
 
 pub(crate) mod advice;
 pub(crate) mod audit;
-pub mod backend;
+pub(crate) mod backend;
 pub(crate) mod blocked_key;
 pub(crate) mod claim;
 pub(crate) mod claim_input;
@@ -19,11 +19,11 @@ pub(crate) mod next;
 pub(crate) mod other_operation;
 pub(crate) mod policy;
 pub(crate) mod quarantine;
-pub mod rate_limit;
+pub(crate) mod rate_limit;
 pub(crate) mod reconciler;
 pub(crate) mod record_key;
 pub(crate) mod redirect;
-pub mod replay;
+pub(crate) mod replay;
 pub(crate) mod request_log;
 pub(crate) mod stats;
 pub(crate) mod sub_account;

@@ -3,7 +3,7 @@
 pub(crate) mod build;
 pub(crate) mod log_limit;
 pub(crate) mod logs;
-pub mod metrics;
+pub(crate) mod metrics;
 pub(crate) mod request_id;
 pub(crate) mod text;
 pub(crate) mod trace;
@@ -12,12 +12,12 @@ pub(crate) mod trace_parent;
 use metrics_exporter_prometheus::BuildError;
 use thiserror::Error;
 
-pub use self::logs::{LogFormat, logs};
-pub use self::metrics::{metrics, upkeep};
+pub(crate) use self::logs::LogFormat;
+pub(crate) use self::metrics::{metrics, upkeep};
 
 /// Why logs or metrics could not be set up.
 #[derive(Debug, Error)]
-pub enum TelemetryError {
+pub(crate) enum TelemetryError {
     /// Another log subscriber or metrics recorder is installed already.
     #[error("logs or metrics are already initialized: {0}")]
     Installed(String),

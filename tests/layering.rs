@@ -319,8 +319,6 @@ fn packages_outside_the_workspace_have_its_version() {
     let version = manifest.lines().find_map(|line| line.strip_prefix("version = ")).unwrap();
     let version = version.trim_matches('"');
     for (path, text) in [
-        ("aliases/cluster/Cargo.toml", format!("\nversion = \"{version}\"")),
-        ("aliases/protocol/Cargo.toml", format!("\nversion = \"{version}\"")),
         ("sdk/java/pom.xml", format!("\n  <version>{version}</version>")),
         ("sdk/java/spring-boot-starter/pom.xml", format!("\n  <version>{version}</version>")),
         ("sdk/java/README.md", format!("oncegate-client:{version}`")),

@@ -9,7 +9,7 @@
 //! A restore submits each record through the log of the shard that now owns its name, so all
 //! replicas receive it and the shard count may change. Shards refuse other commands until the
 //! restore ends, then enter quarantine; see
-//! [`protocol::internal::decide`](mod@protocol::internal::decide). The metadata identifies the
+//! [`protocol::decide`](mod@protocol::decide). The metadata identifies the
 //! backup before the first record is written, so a restore cannot be resumed from a different one.
 
 mod audit_log;

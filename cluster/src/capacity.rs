@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use protocol::internal::Claim;
+use protocol::Claim;
 
 use self::allowance::Allowance;
 pub(crate) use self::meter::{Meter, Reading};

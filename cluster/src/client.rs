@@ -28,9 +28,8 @@ mod zones;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use protocol::internal::{Claim, Command, CommandOutput};
 use protocol::naming::Qualifier;
-use protocol::{RecordName, ShardPosition, Timestamp};
+use protocol::{Claim, Command, CommandOutput, RecordName, ShardPosition, Timestamp};
 
 use crate::clock::{AcceptError, Clock, ClusterTime};
 use crate::config::Secret;
@@ -191,101 +190,109 @@ pub struct ClaimOptions {
     pub may_repeat: bool,
 }
 
-/// The methods of [`Client`] that take or return records and commands, with their internal types.
-#[derive(Clone, Copy)]
-pub struct RecordClient<'a>(pub &'a Client);
-
-impl RecordClient<'_> {
-    /// See [`Client::submit`].
+impl Client {
+    /// Submits `command` to its shard's leader and waits until it is durable on a majority.
+    ///
+    /// Definite failures to reach the leader are retried until `deadline`; indefinite ones never
+    /// are. Forgetting a record returns only when no replica can replay it, up to two seconds
+    /// later. Responses are stored and returned as they are; see [`pack`](crate::pack).
+    ///
+    /// # Errors
+    /// See [`SubmitError::certainty`].
     pub async fn submit(
-        self,
+        &self,
         command: Command,
         deadline: Instant,
     ) -> Result<CommandOutput, SubmitError> {
         let qualifier = match command {
-            Command::Claim(_) | Command::Import(_) | Command::Expire { .. } => self.0.qualifier,
-            Command::Resolve { .. } if self.0.feature_version() >= RECORD_ANNEX => {
+            Command::Claim(_) | Command::Import(_) | Command::Expire { .. } => self.qualifier,
+            Command::Resolve { .. } if self.feature_version() >= RECORD_ANNEX => {
                 Some(Qualifier::KeepDetails)
             }
             _ => None,
         };
 
-        let router = self.0.router();
+        let router = self.router();
         if router.may_outlast(&command, deadline) {
             return Box::pin(router.complete(command, deadline)).await;
         }
         router.submit(&command, qualifier, deadline).await
     }
 
-    /// Like [`RecordClient::submit`], for the renewal of a holder that needs no record with a
+    /// Like [`Client::submit`], for the renewal of a holder that needs no record with a
     /// rejection.
     pub async fn renew(
-        self,
+        &self,
         renewal: Command,
         deadline: Instant,
     ) -> Result<CommandOutput, SubmitError> {
-        self.0.router().renew(&renewal, deadline).await
+        self.router().renew(&renewal, deadline).await
     }
 
-    /// See [`Client::submit_or_repeat`].
+    /// Like [`Client::submit`], but a nearer replica may replay a completed request from its
+    /// applied state. The replay may miss a recent revision of the outcome.
     pub async fn submit_or_repeat(
-        self,
+        &self,
         claim: Claim,
         deadline: Instant,
     ) -> Result<CommandOutput, SubmitError> {
         Ok(self.claim(claim, ClaimOptions { claimant: None, may_repeat: true }, deadline).await?)
     }
 
-    /// Like [`RecordClient::submit`], but a refusal names the link or the disk that caused it.
+    /// Like [`Client::submit`], but a refusal names the link or the disk that caused it.
     pub async fn claim(
-        self,
+        &self,
         claim: Claim,
         options: ClaimOptions,
         deadline: Instant,
     ) -> Result<CommandOutput, ClaimError> {
         let ClaimOptions { claimant, may_repeat } = options;
-        let router = self.0.router();
+        let router = self.router();
         if may_repeat {
-            return router.submit_or_repeat(claim, self.0.qualifier, claimant, deadline).await;
+            return router.submit_or_repeat(claim, self.qualifier, claimant, deadline).await;
         }
-        router.claim(&Command::Claim(claim), self.0.qualifier, claimant, deadline).await
+        router.claim(&Command::Claim(claim), self.qualifier, claimant, deadline).await
     }
 
-    /// See [`Client::replay_local`].
-    pub async fn replay_local(self, claim: &Claim) -> Option<CommandOutput> {
-        self.0.inner.router.replay_local(claim, self.0.qualifier).await.map(|(output, _)| output)
+    /// Serves a claim from the local replica: a stored response or a fingerprint mismatch. Returns
+    /// `None` if the claim needs [`Client::submit`], as it always does on a standalone gateway.
+    ///
+    /// The result may miss a recent revision of the outcome.
+    pub async fn replay_local(&self, claim: &Claim) -> Option<CommandOutput> {
+        self.inner.router.replay_local(claim, self.qualifier).await.map(|(output, _)| output)
     }
 
-    /// See [`Client::answer_applied`].
-    pub fn answer_applied(self, claim: &Claim) -> Option<CommandOutput> {
-        self.0.inner.router.answer_applied(claim, self.0.qualifier)
+    /// Like [`Client::replay_local`], but may block the calling thread on a disk read.
+    pub fn answer_applied(&self, claim: &Claim) -> Option<CommandOutput> {
+        self.inner.router.answer_applied(claim, self.qualifier)
     }
 
-    /// See [`Client::read`].
+    /// Reads a record linearizably, through the log. Any error may be retried.
     pub async fn read(
-        self,
+        &self,
         name: &RecordName,
         deadline: Instant,
     ) -> Result<RecordLookup, SubmitError> {
-        self.0.inner.router.read(name, deadline).await
+        self.inner.router.read(name, deadline).await
     }
 
-    /// See [`Client::unsettled`].
+    /// Lists up to `limit` (at most 100) indeterminate records after `after`, oldest first, across
+    /// all shards. Reads the leaders' applied state, so a record being resolved may still appear.
     pub async fn unsettled(
-        self,
+        &self,
         after: Option<(Timestamp, RecordName)>,
         limit: usize,
         deadline: Instant,
     ) -> Result<Vec<IndeterminateRecord>, SubmitError> {
-        self.0.inner.router.list_indeterminate(after, limit, deadline).await
+        self.inner.router.list_indeterminate(after, limit, deadline).await
     }
 
-    /// See [`Client::indeterminate_led`].
+    /// Like [`Client::unsettled`], for the shards that this process leads. Sends no messages.
     pub async fn indeterminate_led(
-        self,
+        &self,
         after: Option<(Timestamp, RecordName)>,
         limit: usize,
     ) -> Result<Vec<IndeterminateRecord>, SubmitError> {
-        self.0.inner.router.indeterminate_led(after, limit).await
+        self.inner.router.indeterminate_led(after, limit).await
     }
 }

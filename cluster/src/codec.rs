@@ -12,7 +12,7 @@
 //! | [`IDENTITY`] | `storage::identity::Identity` | file `node` of a data directory |
 //! | [`RECORDS_HEAD`] | `storage::records::Head` | record store, one per shard |
 //! | [`TALLY`] | `storage::records::Tally` | record store, one per shard and group |
-//! | [`RECORD`] | `protocol::internal::Record` | record store; records in snapshots |
+//! | [`RECORD`] | `protocol::Record` | record store; records in snapshots |
 //! | [`SHARD_META`] | `raft::head::Head<Machine>` | record store, within the head; snapshots |
 //! | [`EXTENDED_SHARD_META`] | `raft::head::ShardMeta` | [`SHARD_META`] from feature version 7 |
 //! | [`META`] | `raft::head::MetaHead` | record store, within the head; snapshots |
@@ -35,8 +35,8 @@
 //! | [`CENSUS`], [`CENSUS_PAGE`] | `control::census` | between processes |
 //! | [`FEATURE_REPORT`] | `router::feature_table` | between processes |
 //! | [`ENTRY`] | `raft::wire::EntryHead`, then the batch | log |
-//! | [`BATCH`] | `protocol::internal::Batch` | log entries |
-//! | [`EXTENDED_BATCH`] | `protocol::internal::machine::LogEntry` | [`BATCH`] from feature version 7 |
+//! | [`BATCH`] | `protocol::Batch` | log entries |
+//! | [`EXTENDED_BATCH`] | `protocol::machine::LogEntry` | [`BATCH`] from feature version 7 |
 //! | [`PROMISE`] | `raft::wire::Promise` | log |
 //! | [`INTEGRITY_LEDGER`], [`INTEGRITY_REPORT`] | `raft::integrity` | log; between nodes |
 //! | [`LEDGER_WITH_DISPUTES`], [`REPORT_WITH_EVIDENCE`] | the same | from feature version 7 |

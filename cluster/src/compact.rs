@@ -1,16 +1,15 @@
-//! The values that have a [compact form](protocol::internal::compact) from feature version 12.
+//! The values that have a [compact form](protocol::compact) from feature version 12.
 
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::borrow::Cow;
 
-use protocol::Timestamp;
-use protocol::internal::command::ShardCommand;
-use protocol::internal::compact::{CompactCommand, CompactRecord};
-use protocol::internal::machine::{Directive, LogEntry};
-use protocol::internal::{Batch, Record};
+use protocol::command::ShardCommand;
+use protocol::compact::{CompactCommand, CompactRecord};
+use protocol::machine::{Directive, LogEntry};
 use protocol::naming::Qualifier;
+use protocol::{Batch, Record, Timestamp};
 
 use crate::codec::CodecError;
 use crate::codec::{COMPACT, CompactForm, decode, encode_into};

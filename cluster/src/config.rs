@@ -12,10 +12,8 @@ use sha2::Sha256;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
 use crate::meta::{Home, PolicyDocument, Zones};
+use crate::types::NodeId;
 use crate::types::address::{Address, Addresses};
-
-#[doc(hidden)]
-pub use crate::compat::config::*;
 
 /// An initial cluster member.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use protocol::internal::envelope::FIRST_VERSION;
+use protocol::envelope::FIRST_VERSION;
 
 use crate::types::NodeId;
 

@@ -5,19 +5,21 @@
 //! backup manifest are beside its private fields, in `backup::manifest::legacy`.
 
 pub(crate) mod metadata;
+pub(crate) mod replies;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::borrow::Cow;
 
-use protocol::internal::machine::LogEntry;
-use protocol::internal::{Batch, Claim, Command, CommandOutput, Record, to_legacy};
+use protocol::machine::LogEntry;
 use protocol::naming::Qualifier;
+use protocol::untagged::to_untagged;
+use protocol::{Batch, Claim, Command, CommandOutput, Record};
 use serde::Serialize;
 
+use self::replies::all;
 use crate::codec::{self, CodecError, CompactForm, Enveloped, decode, encode};
 use crate::compact;
-use crate::compat::records::all;
 use crate::control::queries::Answer;
 use crate::error::SubmitError;
 use crate::raft::{IndeterminateRecord, RecordLookup};
@@ -25,30 +27,30 @@ use crate::router::{FollowerReplay, Forward};
 
 pub(crate) type Response<T> = Result<T, SubmitError>;
 /// A command and its timeout.
-pub(crate) type PlainForward = (protocol::Command, u64);
-pub(crate) type QualifiedForward = (protocol::Command, Qualifier, u64);
+pub(crate) type PlainForward = (protocol::untagged::Command, u64);
+pub(crate) type QualifiedForward = (protocol::untagged::Command, Qualifier, u64);
 /// A replay and its age.
-pub(crate) type AgedReplay = Option<(protocol::CommandOutput, u64)>;
+pub(crate) type AgedReplay = Option<(protocol::untagged::CommandOutput, u64)>;
 
 impl Enveloped for Record {
     const COMPACT: Option<CompactForm<Self>> = Some(compact::RECORD);
 
     fn encode_legacy(&self) -> Option<Vec<u8>> {
-        Some(encode::<protocol::Record>(codec::RECORD, &to_legacy(self)?))
+        Some(encode::<protocol::untagged::Record>(codec::RECORD, &to_untagged(self)?))
     }
 
     fn decode_legacy(bytes: &[u8]) -> Result<Self, CodecError> {
-        decode::<protocol::Record>(codec::RECORD, bytes).map(Into::into)
+        decode::<protocol::untagged::Record>(codec::RECORD, bytes).map(Into::into)
     }
 }
 
 impl Enveloped for Claim {
     fn encode_legacy(&self) -> Option<Vec<u8>> {
-        Some(encode::<protocol::Claim>(codec::FOLLOWER_READ, &to_legacy(self)?))
+        Some(encode::<protocol::untagged::Claim>(codec::FOLLOWER_READ, &to_untagged(self)?))
     }
 
     fn decode_legacy(bytes: &[u8]) -> Result<Self, CodecError> {
-        decode::<protocol::Claim>(codec::FOLLOWER_READ, bytes).map(Into::into)
+        decode::<protocol::untagged::Claim>(codec::FOLLOWER_READ, bytes).map(Into::into)
     }
 }
 
@@ -57,8 +59,8 @@ impl Enveloped for LogEntry {
 
     fn encode_legacy(&self) -> Option<Vec<u8>> {
         let Batch { at, order, ref commands } = self.batch;
-        let commands = commands.iter().map(Command::to_legacy).collect::<Option<_>>()?;
-        let batch = protocol::Batch { at, order, commands };
+        let commands = commands.iter().map(Command::to_untagged).collect::<Option<_>>()?;
+        let batch = protocol::untagged::Batch { at, order, commands };
         Some(match &self.directives[..] {
             [] => encode(codec::BATCH, &batch),
             directives => encode(codec::EXTENDED_BATCH, &(batch, directives)),
@@ -66,9 +68,9 @@ impl Enveloped for LogEntry {
     }
 
     fn decode_legacy(bytes: &[u8]) -> Result<Self, CodecError> {
-        let entry: protocol::machine::LogEntry = match bytes {
+        let entry: protocol::untagged::LogEntry = match bytes {
             [codec::EXTENDED_BATCH, ..] => decode(codec::EXTENDED_BATCH, bytes)?,
-            _ => decode::<protocol::Batch>(codec::BATCH, bytes)?.into(),
+            _ => decode::<protocol::untagged::Batch>(codec::BATCH, bytes)?.into(),
         };
         Ok(entry.into())
     }
@@ -78,7 +80,7 @@ impl Enveloped for Forward<'_> {
     const COMPACT: Option<CompactForm<Self>> = Some(compact::forward());
 
     fn encode_legacy(&self) -> Option<Vec<u8>> {
-        let command = self.command.to_legacy()?;
+        let command = self.command.to_untagged()?;
         Some(match self.qualifier {
             None => encode(codec::FORWARD, &(command, self.timeout_ms)),
             Some(it) => encode(codec::FORWARD_QUALIFIED, &(command, it, self.timeout_ms)),
@@ -100,58 +102,62 @@ impl Enveloped for Forward<'_> {
 
 impl Enveloped for Response<CommandOutput> {
     fn encode_legacy(&self) -> Option<Vec<u8>> {
-        encode_response::<_, protocol::CommandOutput>(codec::RESPONSE, self, to_legacy)
+        encode_response::<_, protocol::untagged::CommandOutput>(codec::RESPONSE, self, to_untagged)
     }
 
     fn decode_legacy(bytes: &[u8]) -> Result<Self, CodecError> {
-        Ok(decode::<Response<protocol::CommandOutput>>(codec::RESPONSE, bytes)?.map(Into::into))
+        Ok(decode::<Response<protocol::untagged::CommandOutput>>(codec::RESPONSE, bytes)?
+            .map(Into::into))
     }
 }
 
 impl Enveloped for Response<RecordLookup> {
     fn encode_legacy(&self) -> Option<Vec<u8>> {
-        encode_response::<_, crate::RecordLookup>(codec::READ_RESPONSE, self, to_legacy)
+        encode_response::<_, replies::RecordLookup>(codec::READ_RESPONSE, self, to_untagged)
     }
 
     fn decode_legacy(bytes: &[u8]) -> Result<Self, CodecError> {
-        Ok(decode::<Response<crate::RecordLookup>>(codec::READ_RESPONSE, bytes)?.map(Into::into))
+        Ok(decode::<Response<replies::RecordLookup>>(codec::READ_RESPONSE, bytes)?.map(Into::into))
     }
 }
 
 impl Enveloped for Response<Vec<IndeterminateRecord>> {
     fn encode_legacy(&self) -> Option<Vec<u8>> {
-        encode_response::<_, Vec<crate::IndeterminateRecord>>(codec::LIST_RESPONSE, self, |list| {
-            list.iter().map(to_legacy).collect()
-        })
+        encode_response::<_, Vec<replies::IndeterminateRecord>>(
+            codec::LIST_RESPONSE,
+            self,
+            |list| list.iter().map(to_untagged).collect(),
+        )
     }
 
     fn decode_legacy(bytes: &[u8]) -> Result<Self, CodecError> {
-        Ok(decode::<Response<Vec<crate::IndeterminateRecord>>>(codec::LIST_RESPONSE, bytes)?
+        Ok(decode::<Response<Vec<replies::IndeterminateRecord>>>(codec::LIST_RESPONSE, bytes)?
             .map(all))
     }
 }
 
 impl Enveloped for Response<Answer> {
     fn encode_legacy(&self) -> Option<Vec<u8>> {
-        encode_response::<_, Answer<crate::SearchPage>>(
+        encode_response::<_, Answer<replies::SearchPage>>(
             codec::ANSWER,
             self,
             |answer| match answer {
-                Answer::Search(page) => to_legacy(page).map(Answer::Search),
+                Answer::Search(page) => to_untagged(page).map(Answer::Search),
                 other => Some(convert_answer(other.clone())),
             },
         )
     }
 
     fn decode_legacy(bytes: &[u8]) -> Result<Self, CodecError> {
-        Ok(decode::<Response<Answer<crate::SearchPage>>>(codec::ANSWER, bytes)?.map(convert_answer))
+        Ok(decode::<Response<Answer<replies::SearchPage>>>(codec::ANSWER, bytes)?
+            .map(convert_answer))
     }
 }
 
 impl Enveloped for Option<FollowerReplay> {
     fn encode_legacy(&self) -> Option<Vec<u8>> {
         let replay: AgedReplay = match self {
-            Some(it) => Some((to_legacy(&it.decided)?, it.age_ms)),
+            Some(it) => Some((to_untagged(&it.decided)?, it.age_ms)),
             None => None,
         };
         Some(encode(codec::FOLLOWER_READ_RESPONSE, &replay))

@@ -17,7 +17,6 @@ mod capacity;
 mod client;
 mod codec;
 mod compact;
-mod compat;
 mod control;
 mod flow;
 mod health;
@@ -37,57 +36,48 @@ mod timings;
 mod transport;
 mod types;
 
-pub use client::Client;
+pub use backup::objects::download_with_progress;
+pub use capacity::{DefaultQuotas, Pressure, StorageReport, StorageUse, TenantUse};
+pub use client::capacity::{set_default_quotas, storage_reports};
+pub use client::ephemeral::{ephemeral_storage, report_ephemeral_storage};
+pub use client::faults::{duplicates, has_former_leader, node_fault, unverified_copies};
+pub use client::queue_use::{QueueUse, queue_reader};
 pub use client::remote::Remote;
-pub use client::scan::ScanCursor;
+pub use client::reports::received_reports;
+pub use client::scan::{ScanCursor, ScanPage};
 pub use client::shard_sets::StartedSets;
+pub use client::traffic::{compare_services, has_lost_services};
+pub use client::wipes::{request_wipe, wipe_progress};
+pub use client::{ClaimOptions, Client};
 pub use clock::{AcceptError, Clock, ClusterTime, SystemClock};
-pub use compat::records::{IndeterminateRecord, RecordLookup, ScanPage, SearchPage};
 pub use config::{NodeConfig, NodeOptions, Peer, PeerCertificates, PeerTls, RemoteConfig, Secret};
 pub use control::census::{CensusGroup, CensusPage, CensusRequest};
 pub use control::report::{MemberStatus, NodeStatus, Readiness, ShardStatus};
 pub use control::stats;
 pub use error::{Certainty, StartError, SubmitError};
-pub use health::{HealingStatus, IndeterminateSummary, NodeReplication, QueueGrowth, QuorumRisk};
+pub use flow::Claimant;
+pub use health::services::ServiceChecks;
+pub use health::{
+    EphemeralStorage, HealingStatus, IndeterminateSummary, NodeReplication, QueueGrowth, QuorumRisk,
+};
 pub use links::{Bottleneck, DirectionStatus, LeaderReason, LinkStatus, NetworkStatus};
+pub use meta::databases::Acceptance;
 pub use meta::placement;
+pub use node::prepare::prepare_directory;
 pub use node::{Node, remembered_peers};
-pub use raft::{RAFT_LOG_TARGET, ReplicaStatus, ShardDigest};
+pub use packing::{is_compared, pack, submit_unless_repeated, unpack};
+pub use raft::{
+    IndeterminateRecord, RAFT_LOG_TARGET, RecordLookup, ReplicaStatus, SearchPage, ShardDigest,
+};
+pub use router::{COMPLETION_TIMEOUT, ClaimError};
 pub use runtime::failpoint;
+pub use runtime::memory::{set_memory_limit, total as total_memory};
+pub use runtime::metric_catalog::MetricCatalog;
 pub use runtime::metric_names::register_metrics;
 pub use shard::TransferError;
+pub use transport::{Duplicate, UnverifiedCopy};
 pub use types::address::{Address, Addresses, InvalidAddress};
 pub use types::{NodeId, Quota, RecordCount, ShardId};
-
-#[doc(hidden)]
-pub use crate::compat::root::*;
-
-/// Access to records with the types of [`protocol::internal`]. Any release may change this module.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::backup::objects::download_with_progress;
-    pub use crate::capacity::{DefaultQuotas, Pressure, StorageReport, StorageUse, TenantUse};
-    pub use crate::client::capacity::{set_default_quotas, storage_reports};
-    pub use crate::client::ephemeral::{ephemeral_storage, report_ephemeral_storage};
-    pub use crate::client::faults::{duplicates, has_former_leader, node_fault, unverified_copies};
-    pub use crate::client::queue_use::{QueueUse, queue_reader};
-    pub use crate::client::reports::received_reports;
-    pub use crate::client::scan::ScanPage;
-    pub use crate::client::traffic::{compare_services, has_lost_services};
-    pub use crate::client::wipes::{request_wipe, wipe_progress};
-    pub use crate::client::{ClaimOptions, RecordClient};
-    pub use crate::flow::Claimant;
-    pub use crate::health::EphemeralStorage;
-    pub use crate::health::services::ServiceChecks;
-    pub use crate::meta::databases::Acceptance;
-    pub use crate::node::prepare::prepare_directory;
-    pub use crate::packing::{is_compared, pack, submit_unless_repeated, unpack};
-    pub use crate::raft::{IndeterminateRecord, RecordLookup, SearchPage};
-    pub use crate::router::{COMPLETION_TIMEOUT, ClaimError};
-    pub use crate::runtime::memory::{set_memory_limit, total as total_memory};
-    pub use crate::runtime::metric_catalog::MetricCatalog;
-    pub use crate::transport::{Duplicate, UnverifiedCopy};
-}
 
 /// The log targets of the storage engine, whose warnings and errors operators need to see.
 pub const STORAGE_LOG_TARGETS: &[&str] = &["fjall", "lsm_tree"];

@@ -51,9 +51,6 @@ pub(crate) use self::state::{MetaCommand, MetaState, Proposal, SharedMetaState, 
 pub use self::zones::{PlacementError, Zones};
 use crate::types::{NodeId, Quota};
 
-#[doc(hidden)]
-pub use crate::compat::meta::*;
-
 /// The largest policy text: enough for 50,000 tenants with a home, a quota and three keys each.
 pub const POLICY_BYTES_MAX: usize = 32 << 20;
 

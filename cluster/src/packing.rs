@@ -3,7 +3,7 @@
 //! No shard runs this code, so replicas need not agree on a version of zstd. Each body is
 //! compressed alone, without its headers and without a dictionary.
 //!
-//! The content of a [packed](protocol::internal::packed) response is its headers, a tag for the
+//! The content of a [packed](protocol::packed) response is its headers, a tag for the
 //! body's coding, and the body. It starts with a byte below `0x80`, unless it is encrypted.
 
 mod headers;
@@ -13,8 +13,8 @@ mod tests;
 
 use std::cell::RefCell;
 
-use protocol::internal::packed::{ORIGINAL_BYTES_MAX, Packed};
-use protocol::internal::{CommandOutput, Outcome, Record};
+use protocol::Record;
+use protocol::packed::{ORIGINAL_BYTES_MAX, Packed};
 use protocol::record::State;
 use protocol::response::{StoredBody, StoredResponse};
 use zstd::zstd_safe::{CCtx, DCtx};
@@ -98,21 +98,7 @@ fn decompress(compressed: &[u8], bytes: usize) -> Option<Vec<u8>> {
     Some(body)
 }
 
-/// Unpacks an output for a caller without keys. An encrypted response stays without a body.
-pub(crate) fn unpacked_output(mut output: CommandOutput) -> CommandOutput {
-    match &mut output.outcome {
-        Outcome::Replay(replay) => {
-            replay.newest.iter_mut().chain([&mut replay.response]).for_each(unpack_in_place);
-        }
-        Outcome::Stale { record } => {
-            *record = record.take().map(|record| unpacked_record(*record).into());
-        }
-        _ => {}
-    }
-    output
-}
-
-/// Like [`unpacked_output`], for a record.
+/// Unpacks a record for a caller without keys. An encrypted response stays without a body.
 pub(crate) fn unpacked_record(mut record: Record) -> Record {
     if let Record::Live(generation) = &mut record
         && let State::Done { revisions, .. } = &mut generation.state

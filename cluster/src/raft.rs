@@ -57,9 +57,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
-use protocol::internal::{CommandOutput, Record};
 use protocol::machine::ShardExtension;
-use protocol::{RecordName, ShardPosition, Timestamp};
+use protocol::{CommandOutput, Record, RecordName, ShardPosition, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

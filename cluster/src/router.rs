@@ -37,9 +37,8 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Instant;
 
-use protocol::internal::{Command, CommandOutput, Outcome};
 use protocol::naming::Qualifier;
-use protocol::{RecordName, ShardPosition};
+use protocol::{Command, CommandOutput, Outcome, RecordName, ShardPosition};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
@@ -399,7 +398,7 @@ impl Router {
         qualifier: Option<Qualifier>,
         deadline: Instant,
     ) -> SubmitResult {
-        self.features.active.check(&(command, qualifier), || command.to_legacy().is_some())?;
+        self.features.active.check(&(command, qualifier), || command.to_untagged().is_some())?;
         let Some(remote) = self.command_route(id)? else {
             let shard = self.shard(id).ok_or(SubmitError::NoLeader)?;
             let response = pin!(submit_here(&shard, command.clone(), qualifier, deadline));

@@ -19,8 +19,8 @@ mod waiters;
 use std::sync::Arc;
 use std::time::Instant;
 
-use protocol::internal::{Command, CommandOutput};
 use protocol::naming::Qualifier;
+use protocol::{Command, CommandOutput};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;

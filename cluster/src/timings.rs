@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use protocol::Millis;
-use protocol::internal::execution::{BACKOFF_MAX, CLAIM_TIMEOUT, ELECTION_TIMEOUT};
+use protocol::execution::{BACKOFF_MAX, CLAIM_TIMEOUT, ELECTION_TIMEOUT};
 use protocol::lease::{FORGET_WAIT, LEASE_MIN, MAX_CLOCK_SKEW};
 
 // Distance.

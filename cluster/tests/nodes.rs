@@ -97,7 +97,14 @@ fn claim_as(seen: ShardPosition, key: &str, attempt: &str) -> Command {
             retention: Retention::For(Millis::from_secs(86_400)),
             on_unknown: OnUnknown::FailClosed,
             max_execution: Millis::from_secs(60),
+            expires_unknown: false,
         },
+        search_terms: Vec::new(),
+        provisional: false,
+        quarantine: None,
+        keeps_attempts: false,
+        lookup_max_age: None,
+        journal: None,
         token: Token::new(rand::random()),
     })
 }

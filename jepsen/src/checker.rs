@@ -32,10 +32,6 @@ use crate::operation::{Answer, Call, Name, Verb};
 use crate::operator::{Change, ChangeResponse};
 use crate::upstream::Execution;
 
-// Former name, kept for compatibility.
-#[doc(hidden)]
-pub use self::ChangeRequest as Wish;
-
 /// Clock skew tolerated by checks that depend on a node's clock, in microseconds.
 pub const SKEW_US: u64 = 1_000_000;
 

@@ -15,10 +15,6 @@ use serde::{Deserialize, Serialize};
 use crate::operation::{Answer, Call};
 use crate::operator::{Change, ChangeResponse};
 
-// Former name, kept for compatibility.
-#[doc(hidden)]
-pub use self::EventKind as What;
-
 /// A larger jump of the wall clock against the monotonic clock means that the host was suspended,
 /// as virtual machines can be. The nodes count that time as elapsed.
 const SUSPEND_THRESHOLD: Duration = Duration::from_millis(200);

@@ -45,20 +45,3 @@ mod swarm;
 pub mod tool;
 pub mod upstream;
 pub mod workload;
-
-#[cfg(test)]
-mod tests {
-    use std::any::TypeId;
-
-    use super::*;
-
-    #[test]
-    fn former_type_names_still_resolve() {
-        assert_eq!(TypeId::of::<checker::Wish>(), TypeId::of::<checker::ChangeRequest>());
-        assert_eq!(TypeId::of::<history::What>(), TypeId::of::<history::EventKind>());
-        assert_eq!(TypeId::of::<nemesis::Ground>(), TypeId::of::<nemesis::Context>());
-        assert_eq!(TypeId::of::<operation::How>(), TypeId::of::<operation::Behavior>());
-        assert_eq!(TypeId::of::<operator::Said>(), TypeId::of::<operator::ChangeResponse>());
-        assert_eq!(TypeId::of::<proxy::Weather>(), TypeId::of::<proxy::LinkConditions>());
-    }
-}

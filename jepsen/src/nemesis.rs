@@ -31,10 +31,6 @@ use crate::layout::region;
 use crate::operator::Operator;
 use crate::workload::Workload;
 
-// Former name, kept for compatibility.
-#[doc(hidden)]
-pub use self::Context as Ground;
-
 /// Time allowed for every node to become ready after healing.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(40);
 

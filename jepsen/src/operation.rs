@@ -5,10 +5,6 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-// Former name, kept for compatibility.
-#[doc(hidden)]
-pub use self::Behavior as How;
-
 /// The full name of a record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Name {

@@ -28,10 +28,6 @@ use crate::history::EventKind;
 use crate::nemesis::Context;
 use crate::policy::renamed_policy;
 
-// Former name, kept for compatibility.
-#[doc(hidden)]
-pub use self::ChangeResponse as Said;
-
 /// Maximum number of concurrent changes.
 const PENDING_MAX: usize = 3;
 

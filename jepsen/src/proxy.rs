@@ -21,10 +21,6 @@ use tokio::time::Instant;
 
 use crate::dialer::Running;
 
-// Former name, kept for compatibility.
-#[doc(hidden)]
-pub use self::LinkConditions as Weather;
-
 /// The read size, and the maximum number of chunks in flight.
 const CHUNK_BYTES: usize = 16 * 1024;
 const CHUNKS_MAX: usize = 256;

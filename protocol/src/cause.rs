@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::internal::lineage::AttemptOutcome;
-use crate::internal::record::Generation;
+use crate::lineage::AttemptOutcome;
+use crate::record::Generation;
 
 /// Why a record became indeterminate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -32,16 +32,16 @@ pub enum Cause {
     /// The handler reported that its journal is blocked.
     Blocked,
     /// The request crashed its handler repeatedly, and is no longer resumed.
-    #[serde(serialize_with = "crate::internal::envelope::unit_since::<9, _>")]
+    #[serde(serialize_with = "crate::envelope::unit_since::<9, _>")]
     Crashing,
     /// The handler has another database than the one to which the request is pinned.
-    #[serde(serialize_with = "crate::internal::envelope::unit_since::<10, _>")]
+    #[serde(serialize_with = "crate::envelope::unit_since::<10, _>")]
     WrongDatabase,
     /// The request requires a journal, and the API seems to have none for its route.
-    #[serde(serialize_with = "crate::internal::envelope::unit_since::<10, _>")]
+    #[serde(serialize_with = "crate::envelope::unit_since::<10, _>")]
     JournalMissing,
     /// An attempt that could only continue the request's journal has found none.
-    #[serde(serialize_with = "crate::internal::envelope::unit_since::<11, _>")]
+    #[serde(serialize_with = "crate::envelope::unit_since::<11, _>")]
     JournalAbsent,
 }
 

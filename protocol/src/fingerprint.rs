@@ -40,12 +40,8 @@ use rules::BodyCoverage;
 
 pub use multipart::parts_named;
 pub use outline::OutlineKey;
-pub use request_digest::{DETAILS_BYTES_MAX, DetailsTooLarge, FingerprintInput};
+pub use request_digest::{DETAILS_BYTES_MAX, DetailsTooLarge, FingerprintInput, RequestDigest};
 pub use rules::{Place, Rules};
-
-#[doc(hidden)]
-pub use crate::compat::fingerprint::*;
-pub use crate::legacy::request_digest::RequestDigest;
 
 /// The maximum length of an opaque fingerprint in bytes, enough for common digests and encodings.
 pub const OPAQUE_MAX: usize = 128;

@@ -147,5 +147,12 @@ impl fmt::Debug for Token {
     }
 }
 
+/// The holder of a claim without an attempt ID. Nobody can name it again, so it needs no digest,
+/// and the claim's random token identifies it. A [compact](crate::compact) form stores those bytes
+/// once.
+pub fn anonymous_holder(token: Token) -> HolderId {
+    HolderId(*token.as_bytes())
+}
+
 #[cfg(test)]
 mod tests;

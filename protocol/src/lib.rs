@@ -10,36 +10,46 @@
 
 #![forbid(unsafe_code)]
 
+pub mod annex;
+pub mod background;
 pub mod cause;
+pub mod command;
+pub mod compact;
+pub mod decide;
 pub mod derived;
+pub mod envelope;
+pub mod execution;
 pub mod fields;
 pub mod fingerprint;
-#[doc(hidden)]
-pub mod internal;
+pub mod journal;
 pub mod key;
 pub mod lease;
+pub mod lineage;
+pub mod machine;
+pub mod naming;
+pub mod next;
+pub mod packed;
 pub mod policy;
+pub mod reconcile;
+pub mod record;
 pub mod response;
 pub mod scope;
+pub mod steps;
+pub mod stored;
 pub mod time;
+pub mod untagged;
 
-mod compat;
-mod legacy;
+mod evidence;
+mod formats;
+mod replay;
 
-pub use legacy::{
-    annex, command, decide, execution, extension, machine, naming, reconcile, record,
-};
-
-pub use command::{Batch, Claim, Command, CommandOutput, Outcome, ShardPosition};
-pub use fingerprint::Fingerprint;
+pub use command::{Batch, Claim, Command, CommandOutput, Outcome, ReleaseEvidence, ShardPosition};
+pub use decide::decide;
+pub use fingerprint::{Fingerprint, RequestDigest};
 pub use key::IdempotencyKey;
-pub use lease::{Fence, HolderId, Token};
-pub use legacy::decide::decide;
+pub use lease::{Fence, HolderId, Token, anonymous_holder};
 pub use machine::{Machine, RecordStore};
 pub use record::{Record, RecordPolicy};
 pub use response::StoredResponse;
 pub use scope::{RecordName, Scope};
 pub use time::{Millis, Timestamp};
-
-#[doc(hidden)]
-pub use crate::compat::root::*;

@@ -13,6 +13,3 @@ pub use header::{
     NeverCompared, NeverStored, STORED_HEADERS, check_compared_header, check_stored_header,
     is_stored_header,
 };
-
-#[doc(hidden)]
-pub use crate::compat::policy::*;

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use protocol::fingerprint::{FingerprintInput, OutlineKey, Rules};
-use protocol::internal::RequestDigest;
-use protocol::{Fingerprint, RecordName};
+use protocol::{Fingerprint, RecordName, RequestDigest};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};

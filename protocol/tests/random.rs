@@ -9,9 +9,8 @@ mod naive;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::internal::machine::{Machine, MemoryRecords, RecordStore};
-use protocol::internal::{Batch, CommandOutput, Outcome, Record};
-use protocol::{Fence, RecordName};
+use protocol::machine::{Machine, MemoryRecords, RecordStore};
+use protocol::{Batch, CommandOutput, Fence, Outcome, Record, RecordName};
 
 use generator::Generator;
 use key::Held;

@@ -18,9 +18,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use protocol::command::ShardCommand;
-use protocol::internal::machine::{Machine, MemoryRecords, RecordStore};
-use protocol::internal::{Batch, Command, Outcome};
-use protocol::{RecordName, ShardPosition, Timestamp};
+use protocol::machine::{Machine, MemoryRecords, RecordStore};
+use protocol::{Batch, Command, Outcome, RecordName, ShardPosition, Timestamp};
 
 use script::Script;
 

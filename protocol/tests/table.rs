@@ -11,10 +11,9 @@ mod rules;
 
 use std::collections::BTreeMap;
 
-use protocol::internal::Record;
-use protocol::internal::command::{Command, Outcome};
-use protocol::internal::decide::{Context, Decision, RecordChange, RecordStatus, decide, standing};
-use protocol::{RecordName, Timestamp};
+use protocol::command::{Command, Outcome};
+use protocol::decide::{Context, Decision, RecordChange, RecordStatus, decide, standing};
+use protocol::{Record, RecordName, Timestamp};
 
 use expect::Case;
 use kinds::Kinds;

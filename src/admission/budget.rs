@@ -12,8 +12,7 @@ use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use bytesize::ByteSize;
-use cluster::Client;
-use cluster::internal::queue_reader;
+use cluster::{Client, queue_reader};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tokio::time::Instant;
 
@@ -31,7 +30,7 @@ const NEAR_LIMIT: &str = "the server is near its memory limit";
 
 /// The body memory budget. Clones share it.
 #[derive(Clone, Debug)]
-pub struct BodyMemory {
+pub(crate) struct BodyMemory {
     shares: Arc<FairShares>,
     /// To whom this handle's reservations are charged.
     holder: Option<Arc<Holder>>,
@@ -58,10 +57,10 @@ pub(crate) struct MemoryFull {
 impl BodyMemory {
     /// The budget of a process whose memory is unknown: enough for 2,048 executions at the default
     /// `max_snapshot`, plus the same amount for requests.
-    pub const DEFAULT: ByteSize = ByteSize::mib(256);
+    pub(crate) const DEFAULT: ByteSize = ByteSize::mib(256);
 
     /// Creates a budget of `total` bytes.
-    pub fn new(total: ByteSize) -> Self {
+    pub(crate) fn new(total: ByteSize) -> Self {
         let total = usize::try_from(total.as_u64()).unwrap_or(usize::MAX);
         Self { shares: FairShares::new(total), holder: None, intake: None }
     }
@@ -121,7 +120,7 @@ impl BodyMemory {
     }
 
     /// The number of bytes currently reserved.
-    pub fn taken(&self) -> usize {
+    pub(crate) fn taken(&self) -> usize {
         self.shares.used()
     }
 

@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, LazyLock};
 
-use cluster::internal::Claimant;
+use cluster::Claimant;
 
 /// Clients choose their credentials, and must not be able to choose another caller's digest.
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);

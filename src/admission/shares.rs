@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use cluster::internal::QueueUse;
+use cluster::QueueUse;
 use foldhash::fast::FixedState;
 
 use super::usage::{Holding, Usage};

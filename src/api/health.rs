@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use cluster::Readiness;
-use cluster::internal::has_lost_services;
+use cluster::{Readiness, has_lost_services};
 use http::{StatusCode, Uri};
 use serde_json::json;
 

@@ -23,7 +23,7 @@ use crate::telemetry::metrics::process::{
 };
 use crate::telemetry::metrics::{CATALOG, cached};
 
-pub use crate::telemetry::metrics::api::*;
+pub(crate) use crate::telemetry::metrics::api::*;
 
 /// Records a claim's latency.
 pub(super) fn decided(took: Duration) {

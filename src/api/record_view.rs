@@ -1,9 +1,9 @@
 //! The JSON representation of records.
 
 use protocol::Timestamp;
-use protocol::internal::decide::{RecordStatus, standing};
-use protocol::internal::next::{Actor, Next, Retry};
-use protocol::internal::record::{Generation, Record, Resolution, Revision, State};
+use protocol::decide::{RecordStatus, standing};
+use protocol::next::{Actor, Next, Retry};
+use protocol::record::{Generation, Record, Resolution, Revision, State};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -22,14 +22,14 @@ mod sign_in;
 /// The policy's admins, indexed by token digest. [`Tenants`](crate::auth::tenant::Tenants) explains
 /// why the lookup is safe from timing attacks.
 #[derive(Clone, Debug, Default)]
-pub struct Admins {
+pub(crate) struct Admins {
     by_token: Arc<HashMap<[u8; 32], (AdminSettings, Permission)>>,
     provider: Option<Arc<Provider>>,
 }
 
 impl Admins {
     /// The admins of a policy.
-    pub fn new(policy: &Policy) -> Self {
+    pub(crate) fn new(policy: &Policy) -> Self {
         let options = &policy.admin_options;
         let unlimited = policy.admins.iter();
         let unlimited =
@@ -58,24 +58,6 @@ impl Admins {
         if let (Some(own), Some(previous)) = (&self.provider, &previous.provider) {
             own.keys.inherit(&previous.keys);
         }
-    }
-
-    /// Authenticates the `Authorization: Bearer TOKEN` header as one of [`Policy::admins`].
-    ///
-    /// # Errors
-    ///
-    /// `unauthenticated` unless there is exactly one such header with a known token; `forbidden` if
-    /// the admin's role is below `needed` or limited to tenants, or a browser sent the request from
-    /// another origin.
-    pub fn authenticate(
-        &self,
-        headers: &HeaderMap,
-        needed: Role,
-    ) -> Result<&AdminSettings, Problem> {
-        let entry = self.by_token.get(&bearer_digest(headers)?).ok_or_else(unknown_token)?;
-        require_same_origin(headers)?;
-        Principal::of_token(entry).acting_as(needed)?.unrestricted()?;
-        Ok(&entry.0)
     }
 
     /// Identifies an admin of any kind, who then acts as a viewer.

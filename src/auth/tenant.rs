@@ -61,7 +61,7 @@ const KEY_BYTES_MAX: usize = 512;
 /// API keys are looked up by SHA-256 digest. Timing can reveal information only about digests, not
 /// keys, so comparisons need not be constant-time.
 #[derive(Clone, Debug, Default)]
-pub struct Tenants {
+pub(crate) struct Tenants {
     shared: Arc<Registry>,
 }
 
@@ -96,7 +96,7 @@ struct Credential {
 
 /// An identified caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// The tenant's name.
     pub tenant: Arc<str>,
     /// The credential's name within the tenant: the configured name for an API key, `jwt:` plus the
@@ -107,7 +107,7 @@ pub struct Identity {
 
 /// The interface that a credential is presented to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Use {
+pub(crate) enum Use {
     /// Calls through the gateway.
     Gateway,
     /// The claims API.
@@ -116,7 +116,7 @@ pub enum Use {
 
 impl Tenants {
     /// Indexes the tenants of a policy and starts watching its JWKS file, if any.
-    pub fn new(policy: &Policy) -> Self {
+    pub(crate) fn new(policy: &Policy) -> Self {
         let options = &policy.auth_options;
         let mut known = Registry {
             tokens: policy.auth.jwt.as_ref().map(|jwt| TokenVerifier::new(jwt, &options.jwt)),
@@ -167,7 +167,7 @@ impl Tenants {
     ///
     /// `unauthenticated` without a valid credential; `forbidden` if the credential does not permit
     /// `wanted`.
-    pub async fn authenticate(
+    pub(crate) async fn authenticate(
         &self,
         headers: &HeaderMap,
         names: &[String],
@@ -460,7 +460,7 @@ impl Credential {
 impl Identity {
     /// A cluster-wide credential ID: the tenant and credential names, length-prefixed so that
     /// distinct pairs never collide.
-    pub fn qualified(&self) -> Vec<u8> {
+    pub(crate) fn qualified(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(16 + self.tenant.len() + self.credential.len());
         for part in [&self.tenant, &self.credential] {
             bytes.extend_from_slice(&(part.len() as u64).to_be_bytes());

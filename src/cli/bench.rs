@@ -15,7 +15,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use clap::{Args, Subcommand};
 use hdrhistogram::Histogram;
-use protocol::internal::journal::parameter;
+use protocol::journal::parameter;
 use tokio::net::TcpListener;
 
 use super::listen::parse_socket_addr;

@@ -1,4 +1,4 @@
-//! Finishes [stored requests](protocol::internal::stored) whose clients have left.
+//! Finishes [stored requests](protocol::stored) whose clients have left.
 //!
 //! This file drives the pure [`Scheduler`]: `scan` lists the requests, and `attempt` sends one.
 //! Gateways do not coordinate: an attempt names the grant that it succeeds, so only one of them
@@ -10,7 +10,7 @@ mod scan;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use protocol::Millis;
-use protocol::internal::background::{Candidate, Conclusion, Kind, Scheduler};
+use protocol::background::{Candidate, Conclusion, Kind, Scheduler};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 

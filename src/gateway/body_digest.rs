@@ -5,10 +5,9 @@
 
 use std::time::{Duration, Instant};
 
-use protocol::RecordName;
 use protocol::command::Grant;
-use protocol::internal::{Command, Outcome};
 use protocol::response::{BodySummary, StoredBody, StoredResponse};
+use protocol::{Command, Outcome, RecordName};
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
 

@@ -10,20 +10,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::response::Response;
-use cluster::internal::{ClaimError, Claimant};
+use cluster::{ClaimError, Claimant};
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use http::header::RETRY_AFTER;
-use protocol::Millis;
-use protocol::internal::command::{Claim, Command, Grant, Replay};
-use protocol::internal::execution::resend::{Input, OperationState, Output, Resender};
-use protocol::internal::execution::{
+use protocol::command::{Claim, Command, Grant, Replay};
+use protocol::execution::resend::{Input, OperationState, Output, Resender};
+use protocol::execution::{
     Action, ClientResponse, Disposition, Event, Failure, Upstream as UpstreamEvent,
 };
-use protocol::internal::steps::Report;
-use protocol::internal::{Outcome, RequestDigest};
 use protocol::policy::Effect;
+use protocol::steps::Report;
+use protocol::{Millis, Outcome, RequestDigest};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 

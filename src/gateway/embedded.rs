@@ -11,13 +11,14 @@ use bytes::Bytes;
 use http::{HeaderMap, Uri, request, response};
 use protocol::cause::Cause;
 use protocol::command::{Grant, Replay};
-use protocol::internal::execution::{ClientResponse, Disposition, UnknownCause};
-use protocol::internal::journal::{Expectation, Marker, Progress};
-use protocol::internal::steps::Report;
-use protocol::internal::{Command, CommandOutput, Outcome, Record, ReleaseEvidence};
+use protocol::execution::{ClientResponse, Disposition, UnknownCause};
+use protocol::journal::{Expectation, Marker, Progress};
 use protocol::policy::{Effect, ResponseSource};
 use protocol::response::StoredBody;
-use protocol::{Fence, RecordName, Timestamp};
+use protocol::steps::Report;
+use protocol::{
+    Command, CommandOutput, Fence, Outcome, Record, RecordName, ReleaseEvidence, Timestamp,
+};
 
 use super::decision::{
     BodyFacts, Buffered, Coverage, Decision, EntryPoint, Facts, Pass, Routed, decide,

@@ -9,10 +9,9 @@ use std::time::Instant;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use protocol::internal::Record;
-use protocol::internal::decide::{RecordStatus, standing};
-use protocol::internal::record::Generation;
-use protocol::{RecordName, Token};
+use protocol::decide::{RecordStatus, standing};
+use protocol::record::Generation;
+use protocol::{Record, RecordName, Token};
 use ring::digest::{Context, SHA256};
 use sha2::{Digest, Sha256};
 

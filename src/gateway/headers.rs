@@ -14,7 +14,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, request, response};
 use protocol::Fence;
 use protocol::derived::{derived_key, scoped_key};
-use protocol::internal::journal::is_marker;
+use protocol::journal::is_marker;
 
 use super::grant_proof::GRANT;
 use crate::auth::tenant::Tenants;

@@ -7,7 +7,7 @@ use metrics::{Counter, Histogram, counter, gauge, histogram};
 
 use crate::telemetry::log_limit::LogLimit;
 use crate::telemetry::metrics::cached;
-pub use crate::telemetry::metrics::gateway::*;
+pub(crate) use crate::telemetry::metrics::gateway::*;
 use crate::telemetry::metrics::process::{OMITTED_PAGES, UNSTORED_BODIES};
 
 pub(crate) fn executed() {

@@ -13,11 +13,10 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use http::header::{ACCEPT_ENCODING, CONTENT_LOCATION, HOST, RANGE};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
-use protocol::RecordName;
 use protocol::command::Replay;
-use protocol::internal::execution::Disposition;
-use protocol::internal::{Command, Outcome};
+use protocol::execution::Disposition;
 use protocol::response::{StoredBody, StoredHeader, StoredResponse};
+use protocol::{Command, Outcome, RecordName};
 use tokio::time::timeout;
 
 use super::driver::Job;

@@ -8,11 +8,10 @@ use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use hyper::ext::ReasonPhrase;
 use protocol::command::Replay;
-use protocol::internal::Outcome;
-use protocol::internal::execution::{ClientResponse, UnknownCause};
-use protocol::internal::record::{Record, Retention, State};
+use protocol::execution::{ClientResponse, UnknownCause};
+use protocol::record::{Record, Retention, State};
 use protocol::response::{StoredBody, StoredResponse};
-use protocol::{Millis, Timestamp};
+use protocol::{Millis, Outcome, Timestamp};
 
 use super::exchange::{UpstreamBody, UpstreamResponse};
 use super::headers::response_headers;

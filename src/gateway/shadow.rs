@@ -18,9 +18,8 @@ use axum::body::Body;
 use axum::response::Response;
 use http::request::Parts;
 use protocol::command::Grant;
-use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
-use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
-use protocol::{Millis, RecordName, Scope};
+use protocol::record::{OnUnknown, RecordPolicy, Retention};
+use protocol::{Command, CommandOutput, Millis, Outcome, RecordName, ReleaseEvidence, Scope};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until};
 

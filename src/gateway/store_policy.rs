@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use http::{HeaderName, response};
 use protocol::Millis;
-use protocol::internal::execution::Disposition;
-use protocol::internal::journal::{Expectation, Progress};
-use protocol::internal::steps::Report;
+use protocol::execution::Disposition;
+use protocol::journal::{Expectation, Progress};
 use protocol::policy::Effect;
 use protocol::response::{BodySummary, StoredBody, StoredHeader, StoredResponse};
+use protocol::steps::Report;
 use sha2::{Digest, Sha256};
 
 use super::exchange::{UNSTORED_BYTES_MAX, UpstreamBody, UpstreamResponse};

@@ -9,10 +9,9 @@ use bytes::Bytes;
 use cluster::features::RELEASE_0_5;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Request};
-use protocol::HolderId;
 use protocol::execution::CLAIM_TIMEOUT;
-use protocol::internal::Record;
-use protocol::internal::stored::StoredRequest;
+use protocol::stored::StoredRequest;
+use protocol::{HolderId, Record};
 
 use super::Gateway;
 use super::driver::Job;

@@ -32,7 +32,6 @@ mod passthrough;
 mod profiles;
 mod protobuf_keys;
 mod refresh;
-mod released_traits;
 mod scarce_memory;
 mod serving;
 mod shadow;

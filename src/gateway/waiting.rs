@@ -9,11 +9,11 @@ mod waiters;
 use std::time::Duration;
 
 use axum::response::Response;
-use cluster::internal::RecordLookup;
+use cluster::RecordLookup;
 use futures_util::future::Either;
-use protocol::internal::execution::HEARTBEAT;
-use protocol::internal::next::{Actor, Operation, Retry, next};
-use protocol::internal::record::{Generation, State};
+use protocol::execution::HEARTBEAT;
+use protocol::next::{Actor, Operation, Retry, next};
+use protocol::record::{Generation, State};
 use protocol::{Millis, RecordName};
 use tokio::time::{Instant, sleep, timeout_at};
 

@@ -3,8 +3,3 @@
 pub(crate) mod buffer;
 pub(crate) mod decompress;
 pub(crate) mod peek;
-
-/// A process-wide memory budget for HTTP bodies.
-pub mod budget {
-    pub use crate::admission::BodyMemory;
-}

@@ -72,7 +72,7 @@ mod target_escape;
 mod tests;
 mod tunnel;
 mod unread;
-pub mod validate;
+pub(crate) mod validate;
 mod write_timeout;
 
 /// Maximum request head size: twice that of common servers, to allow cookies and signed headers.
@@ -103,7 +103,7 @@ const AMBIGUOUS: &str = "ambiguous request: multiple or invalid length headers, 
 
 /// A listening socket and its optional TLS configuration.
 #[derive(Debug)]
-pub struct Port {
+pub(crate) struct Port {
     listener: TcpListener,
     tls: Option<ServerTls>,
     connections_max: usize,
@@ -117,7 +117,7 @@ impl Port {
     /// # Errors
     ///
     /// Fails if a file is unreadable or invalid.
-    pub fn with_tls(listener: TcpListener, files: ServerFiles) -> Result<Self, TlsError> {
+    pub(crate) fn with_tls(listener: TcpListener, files: ServerFiles) -> Result<Self, TlsError> {
         Ok(Self { tls: Some(ServerTls::start(files)?), ..listener.into() })
     }
 
@@ -152,7 +152,7 @@ impl From<TcpListener> for Port {
 
 /// The peer of a connection, available as a request extension.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Client {
+pub(crate) struct Client {
     /// The remote address.
     pub address: SocketAddr,
     /// Whether the connection uses TLS.
@@ -171,7 +171,12 @@ impl Client {
 /// Serves `router` on `port` until `stop`, then lets running requests finish for at most `drain`.
 ///
 /// Returns whether all of them finished.
-pub async fn serve(port: impl Into<Port>, router: Router, stop: Stop, drain: Duration) -> bool {
+pub(crate) async fn serve(
+    port: impl Into<Port>,
+    router: Router,
+    stop: Stop,
+    drain: Duration,
+) -> bool {
     serve_routes(port.into(), router.into(), stop, drain).await
 }
 

@@ -7,33 +7,33 @@ use tokio::sync::watch;
 
 /// Requests shutdown, explicitly or when dropped.
 #[derive(Debug)]
-pub struct Stopper(watch::Sender<bool>);
+pub(crate) struct Stopper(watch::Sender<bool>);
 
 /// Receives a shutdown request. All clones are notified.
 #[derive(Clone, Debug)]
-pub struct Stop(watch::Receiver<bool>);
+pub(crate) struct Stop(watch::Receiver<bool>);
 
 /// Creates a shutdown channel.
-pub fn channel() -> (Stopper, Stop) {
+pub(crate) fn channel() -> (Stopper, Stop) {
     let (sender, receiver) = watch::channel(false);
     (Stopper(sender), Stop(receiver))
 }
 
 impl Stopper {
     /// Notifies every associated [`Stop`].
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.0.send_replace(true);
     }
 }
 
 impl Stop {
     /// Whether shutdown was requested.
-    pub fn is_requested(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         *self.0.borrow() || self.0.has_changed().is_err()
     }
 
     /// Resolves when shutdown is requested, or immediately if it already was.
-    pub async fn requested(&mut self) {
+    pub(crate) async fn requested(&mut self) {
         // An error means the stopper was dropped, which also requests shutdown.
         let _ = self.0.wait_for(|stop| *stop).await;
     }
@@ -41,7 +41,7 @@ impl Stop {
 
 /// The shutdown signals: SIGINT and SIGTERM.
 #[derive(Debug)]
-pub struct Signals {
+pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
 }
@@ -53,7 +53,7 @@ impl Signals {
     /// # Errors
     ///
     /// Fails if a handler cannot be installed.
-    pub fn install() -> io::Result<Self> {
+    pub(crate) fn install() -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
@@ -61,7 +61,7 @@ impl Signals {
     }
 
     /// Resolves when the next signal arrives.
-    pub async fn next(&mut self) {
+    pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}

@@ -10,12 +10,12 @@ use rustls::server::VerifierBuilderError;
 use thiserror::Error;
 
 pub(crate) use client::server_name;
-pub use client::{ClientTls, Identity};
+pub(crate) use client::{ClientTls, Identity};
 pub(crate) use client_cert::{ClientCertFiles, is_certificate_rejection};
 pub(crate) use expiry::InUse;
-pub use peers::PeerFiles;
+pub(crate) use peers::PeerFiles;
 pub(crate) use peers::PeerIdentity;
-pub use server::{ClientCerts, ServerFiles};
+pub(crate) use server::{ClientCerts, ServerFiles};
 pub(crate) use server::{HTTP_2, ServerTls, names};
 pub(crate) use socket::Socket;
 

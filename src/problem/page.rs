@@ -8,10 +8,10 @@ use http::{HeaderValue, Method};
 use super::code::Code;
 
 /// The path prefix of the explanation pages on every listener.
-pub const PAGES: &str = "/problems/";
+pub(crate) const PAGES: &str = "/problems/";
 
 /// Serves the explanation page at `path`, if there is one. No authentication is required.
-pub fn page(method: &Method, path: &str) -> Option<Response> {
+pub(crate) fn page(method: &Method, path: &str) -> Option<Response> {
     if !matches!(*method, Method::GET | Method::HEAD) {
         return None;
     }

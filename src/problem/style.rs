@@ -14,7 +14,7 @@ use super::{Code, Executed, MEDIA_TYPE, Problem, body};
 /// Identifies a problem in any body format. The value is an RFC 9651 Item: the code, with the
 /// parameters `retryable` and `executed`. An upstream's header is forwarded only
 /// with a problem from another oncegate that releases the key.
-pub const PROBLEM: HeaderName = HeaderName::from_static("idempotency-problem");
+pub(crate) const PROBLEM: HeaderName = HeaderName::from_static("idempotency-problem");
 
 /// Overrides the default of Stripe's client libraries, which retry every 409 and 5xx.
 pub(crate) const SHOULD_RETRY: HeaderName = HeaderName::from_static("stripe-should-retry");

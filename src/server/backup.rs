@@ -37,7 +37,7 @@ pub(super) fn start(client: Client, cluster: String, options: &ProcessOptions, s
 }
 
 fn run(client: &Client, cluster: &str, location: Location, mut stop: Stop) -> io::Result<()> {
-    let threads = cluster::internal::total_memory() / MEMORY_PER_THREAD;
+    let threads = cluster::total_memory() / MEMORY_PER_THREAD;
     let runtime = Builder::new_current_thread()
         .max_blocking_threads(threads.clamp(THREADS_MIN, THREADS_MAX) as usize)
         .thread_name("backup-io")

@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use cluster::Client;
-use cluster::internal::{EphemeralStorage, report_ephemeral_storage};
+use cluster::{Client, EphemeralStorage, report_ephemeral_storage};
 use metrics::gauge;
 
 use super::mounts::{self, Mount};

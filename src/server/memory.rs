@@ -43,7 +43,7 @@ impl MemoryPlan {
         let limits = [cgroup::memory_limit(), options.resources.memory_limit];
         let plan = match limits.into_iter().flatten().min() {
             Some(limit) => Self::under_limit(limit, &demands),
-            None => Self::on_machine(ByteSize::b(cluster::internal::total_memory()), &demands),
+            None => Self::on_machine(ByteSize::b(cluster::total_memory()), &demands),
         };
 
         let bodies = plan.bodies.clone();
@@ -65,7 +65,7 @@ impl MemoryPlan {
     }
 
     fn under_limit(limit: ByteSize, demands: &Demands) -> Self {
-        cluster::internal::set_memory_limit(limit.as_u64());
+        cluster::set_memory_limit(limit.as_u64());
         read_buffers::fit_to(limit.as_u64());
 
         let bodies = demands.bodies_within(limit);

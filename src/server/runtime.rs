@@ -283,7 +283,7 @@ impl HostedGateway {
         let (finish_within, store) = (settings.finish_within, backend.clone());
         let first = move |policy: Arc<Policy>| -> Gateway {
             let tenants = Tenants::new(&policy);
-            Gateway::with_upstreams(
+            Gateway::new(
                 store.clone(),
                 policy,
                 tenants,
@@ -399,7 +399,7 @@ fn reloading_api(
         audit_retention.send_replace(Some((version, policy.audit_retention)));
         loaded.send_replace(Some(Arc::clone(&policy)));
         let (backend, metrics, memory) = (backend.clone(), metrics.clone(), memory.clone());
-        reloadable.put(api::next_router(&mut process, backend, policy, metrics, memory), version);
+        reloadable.put(api::router(&mut process, backend, policy, metrics, memory), version);
     });
     tokio::spawn(async move {
         // The API reports the process as ready, which must include its gateway.

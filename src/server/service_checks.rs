@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::Client;
-use cluster::internal::compare_services;
+use cluster::{Client, compare_services};
 
 use crate::gateway::Upstreams;
 use crate::net::shutdown::Stop;

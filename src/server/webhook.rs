@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use cluster::internal::RecordClient;
 use cluster::{Client, QueueGrowth};
 use http::Request;
 use http::header::{CONTENT_TYPE, USER_AGENT};
 use protocol::Timestamp;
-use protocol::internal::next::Actor;
+use protocol::next::Actor;
 use ring::hmac;
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -80,7 +79,7 @@ async fn count_for_operator(client: &Client, policy: Option<Arc<Policy>>) -> Opt
     let mut count = 0;
     let mut after = None;
     while Instant::now() < deadline {
-        let page = RecordClient(client).unsettled(after, PAGE, deadline).await.ok()?;
+        let page = client.unsettled(after, PAGE, deadline).await.ok()?;
         let now = client.time();
         let waiting =
             page.iter().filter_map(|queued| forecast.next(&queued.name, &queued.record, now));

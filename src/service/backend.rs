@@ -1,7 +1,4 @@
 //! The edge's interface to the cluster.
-//!
-//! A program that embeds the gateway or the API passes a [`ClusterBackend`], or its own
-//! implementation of the traits. The crate converts either to its one internal type, `Store`.
 
 mod calls;
 mod metadata;
@@ -15,64 +12,31 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::features::{ENVELOPES, FORMER_NAMINGS};
-use cluster::internal::{ClaimError, ClaimOptions, RecordClient};
-use cluster::meta::{Change, EndedScope, Meta, Quarantine, Refusal};
-use cluster::{Bottleneck, Client, ShardDigest, SubmitError};
-use futures_util::TryFutureExt;
+use cluster::meta::{Change, Meta, Refusal};
+use cluster::{Bottleneck, ClaimError, ClaimOptions, Client, ShardDigest, SubmitError};
 use futures_util::future::BoxFuture;
-use protocol::RecordName;
-use protocol::internal::journal::Database;
-use protocol::internal::lineage::Handover;
-use protocol::internal::{Claim, Command, CommandOutput, Record};
+use protocol::journal::Database;
+use protocol::lineage::Handover;
 use protocol::naming::Qualifier;
-
-pub use crate::compat::backend::{Backend, ClaimStore, Clock, ClusterAdmin, ClusterBackend};
-pub(crate) use calls::{CustomAdmin, CustomClaims, CustomClock};
+use protocol::{Claim, Command, CommandOutput, Record, RecordName};
 
 use super::encryption::Encryption;
 use crate::config::Policy;
 
-/// Reads [`Clock::boot`].
-pub type BootClock = Arc<dyn Fn() -> Duration + Send + Sync>;
+/// Reads [`Store::boot`].
+pub(crate) type BootClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// The result of [`ClusterAdmin::digest`].
-pub type DigestResult = Result<Option<ShardDigest>, SubmitError>;
+/// The result of [`Store::digest`].
+pub(crate) type DigestResult = Result<Option<ShardDigest>, SubmitError>;
 
 /// The backend of every handler and background task. Clones share it.
-///
-/// The calls that a custom backend can also serve are in `calls`. New calls belong here, or in
-/// `metadata`.
 #[derive(Clone)]
 pub(crate) enum Store {
     /// The cluster, with the keys that encrypt its records.
     Cluster(Client, Encryption),
-    /// An embedding program's implementation of the released traits.
-    Custom(Arc<dyn CustomStore>),
-}
-
-/// A custom backend with its type erased.
-pub(crate) trait CustomStore: Send + Sync {
-    fn clock(&self) -> &dyn CustomClock;
-    fn claims(&self) -> &dyn CustomClaims;
-    /// `None` for the backend of a gateway, which only has to decide claims.
-    fn admin(&self) -> Option<&dyn CustomAdmin>;
-    fn client(&self) -> Option<&Client>;
-    /// The newest feature version whose commands it can carry.
-    fn feature_version(&self) -> u16;
-    /// See [`Store::with_quarantine`].
-    fn quarantine(&self) -> Option<(Quarantine, Vec<EndedScope>)>;
-    fn under_policy(&self, policy: &Policy) -> Store;
-    fn qualified(&self, qualifier: Qualifier) -> Option<Store>;
-
-    /// The keys of stored requests. The released traits cannot store any.
-    fn request_keys(&self) -> Option<Encryption> {
-        None
-    }
-
-    /// The records that await a background attempt.
-    fn scheduled(&self) -> Vec<(RecordName, Record)> {
-        Vec::new()
-    }
+    /// The double of the unit tests.
+    #[cfg(test)]
+    Memory(tests::MemoryBackend),
 }
 
 impl From<Client> for Store {
@@ -82,16 +46,21 @@ impl From<Client> for Store {
 }
 
 impl Store {
-    /// The cluster's client, for procedures of many steps that a custom backend cannot serve.
-    /// Nothing on a request's path may use it, because unit tests would skip that code.
+    /// The cluster's client, for procedures of many steps. The double of the unit tests has none,
+    /// so nothing on a request's path may use it.
     pub(crate) fn client(&self) -> Option<&Client> {
+        self.cluster().map(|(client, _)| client)
+    }
+
+    fn cluster(&self) -> Option<(&Client, &Encryption)> {
         match self {
-            Self::Cluster(client, _) => Some(client),
-            Self::Custom(custom) => custom.client(),
+            Self::Cluster(client, encryption) => Some((client, encryption)),
+            #[cfg(test)]
+            Self::Memory(_) => None,
         }
     }
 
-    /// Whether records can keep a [lineage](protocol::internal::lineage).
+    /// Whether records can keep a [lineage](protocol::lineage).
     pub(crate) fn stores_lineage(&self) -> bool {
         self.supports(ENVELOPES)
     }
@@ -107,10 +76,7 @@ impl Store {
 
     /// Whether every replica has reached a [feature version](cluster::features).
     pub(crate) fn supports(&self, version: u16) -> bool {
-        match self {
-            Self::Cluster(client, _) => client.feature_version() >= version,
-            Self::Custom(custom) => custom.feature_version() >= version,
-        }
+        self.feature_version() >= version
     }
 
     /// This store with the key digests and required key of `policy`.
@@ -119,7 +85,8 @@ impl Store {
             Self::Cluster(client, encryption) => {
                 Self::Cluster(client.clone(), encryption.under(policy))
             }
-            Self::Custom(custom) => custom.under_policy(policy),
+            #[cfg(test)]
+            Self::Memory(_) => self.clone(),
         }
     }
 
@@ -130,7 +97,10 @@ impl Store {
             Self::Cluster(client, encryption) => self
                 .supports(FORMER_NAMINGS)
                 .then(|| Self::Cluster(client.qualified(qualifier), encryption.pinned())),
-            Self::Custom(custom) => custom.qualified(qualifier),
+            #[cfg(test)]
+            Self::Memory(memory) => {
+                self.supports(FORMER_NAMINGS).then(|| memory.qualified(qualifier).store())
+            }
         }
     }
 
@@ -141,10 +111,10 @@ impl Store {
         limit: usize,
         deadline: Instant,
     ) -> Result<Option<Vec<(RecordName, Record)>>, SubmitError> {
-        let (Self::Cluster(client, encryption), true) = (self, self.supports(ENVELOPES)) else {
+        let Some((client, encryption)) = self.cluster().filter(|_| self.supports(ENVELOPES)) else {
             return Ok(None);
         };
-        let mut records = RecordClient(client).recent(tenants, limit, deadline).await?.records;
+        let mut records = client.recent(tenants, limit, deadline).await?.records;
         for (name, record) in &mut records {
             encryption.decrypt_record(name, record)?;
         }
@@ -153,15 +123,15 @@ impl Store {
 
     /// Whether the shard of `name` is changing its leader while this process reaches a majority.
     pub(crate) fn awaits_election(&self, name: &RecordName) -> bool {
-        let Self::Cluster(client, _) = self else { return false };
-        self.stored_name(name).is_ok_and(|name| RecordClient(client).awaits_election(&name))
+        let Some(client) = self.client() else { return false };
+        self.stored_name(name).is_ok_and(|name| client.awaits_election(&name))
     }
 
-    /// See [`RecordClient::take_spare_storage`].
+    /// See [`Client::take_spare_storage`].
     pub(crate) fn take_spare_storage(&self, name: &RecordName, bytes: u64) -> bool {
-        let Self::Cluster(client, _) = self else { return true };
+        let Some(client) = self.client() else { return true };
         let Ok(name) = self.stored_name(name) else { return true };
-        RecordClient(client).take_spare_storage(&name, bytes)
+        client.take_spare_storage(&name, bytes)
     }
 
     /// Submits the renewal of a holder that needs no record with a rejection.
@@ -172,14 +142,15 @@ impl Store {
     ) -> Result<CommandOutput, SubmitError> {
         match self {
             Self::Cluster(client, encryption) => encryption.renew(client, renewal, deadline).await,
-            Self::Custom(_) => self.submit(renewal, deadline).await,
+            #[cfg(test)]
+            Self::Memory(memory) => memory.submit(renewal, deadline).await,
         }
     }
 
     /// The link or the disk that delays the commands of `name`, if any.
     pub(crate) fn bottleneck(&self, name: &RecordName) -> Option<Bottleneck> {
-        let Self::Cluster(client, _) = self else { return None };
-        RecordClient(client).bottleneck(|| self.stored_name(name).ok())
+        let Some(client) = self.client() else { return None };
+        client.bottleneck(|| self.stored_name(name).ok())
     }
 
     /// Submits a claim once. The future is boxed, because each enclosing one would otherwise copy
@@ -194,24 +165,22 @@ impl Store {
             Self::Cluster(client, encryption) => {
                 Box::pin(encryption.claim(client, claim, options, deadline))
             }
-            Self::Custom(custom) if options.may_repeat => {
-                Box::pin(custom.claims().submit_or_repeat(claim, deadline).err_into())
-            }
-            Self::Custom(custom) => {
-                Box::pin(custom.claims().submit(Command::Claim(claim), deadline).err_into())
+            #[cfg(test)]
+            Self::Memory(memory) => {
+                Box::pin(async move { Ok(memory.submit(Command::Claim(claim), deadline).await?) })
             }
         }
     }
 
     /// Whether any process last saw the handler of `operation` keep a journal.
     pub(crate) fn has_journal(&self, operation: &str) -> Option<bool> {
-        RecordClient(self.client()?).has_journal(operation)
+        self.client()?.has_journal(operation)
     }
 
     /// Sets [`Self::has_journal`], and returns whether that is known to have succeeded.
     pub(crate) async fn note_journal(&self, operation: &str, has: bool, deadline: Instant) -> bool {
         let client = self.client().filter(|_| self.supports(cluster::features::RELEASE_0_5));
-        let Some(client) = client.map(RecordClient) else { return false };
+        let Some(client) = client else { return false };
         matches!(client.note_journal(operation, has, deadline).await, Ok(Ok(_)))
     }
 
@@ -219,7 +188,7 @@ impl Store {
     ///
     /// An acceptance from before a rename still covers the records that have the earlier name.
     pub(crate) fn database(&self, id: &str, operation: &str, name: &RecordName) -> Database {
-        let Some(client) = self.client().map(RecordClient) else {
+        let Some(client) = self.client() else {
             return Database { id: id.to_owned(), ..Database::default() };
         };
         let tenant = name.tenant().unwrap_or_default();
@@ -240,7 +209,7 @@ impl Store {
 
     /// On the metadata leader, brings the stored form of the credential key up to date.
     pub(crate) async fn reseal_credential_key(&self) {
-        if let Self::Cluster(client, encryption) = self {
+        if let Some((client, encryption)) = self.cluster() {
             encryption.reseal_credential_key(client).await;
         }
     }

@@ -2,8 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use protocol::internal::Record;
-use protocol::{RecordName, Timestamp};
+use protocol::{Record, RecordName, Timestamp};
 use tokio::time::timeout;
 
 use super::backend::Store;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use cluster::features::{RELEASE_0_7, RELEASE_0_8, RELEASE_0_10, RELEASE_0_11};
 use http::HeaderMap;
 use protocol::fingerprint::OutlineKey;
-use protocol::internal::Claim;
-use protocol::internal::anonymous_holder;
-use protocol::internal::record::{OnUnknown, RecordPolicy};
-use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, Scope, Token};
+use protocol::record::{OnUnknown, RecordPolicy};
+use protocol::{
+    Claim, Fence, Fingerprint, HolderId, Millis, RecordName, Scope, Token, anonymous_holder,
+};
 
 use super::backend::Store;
 use super::claim_input::{ClaimContent, ClaimInput};

@@ -14,9 +14,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method};
-use protocol::Fingerprint;
 use protocol::fingerprint::{self, ListedHeader, OutlineKey, RequestParts, Rules};
-use protocol::internal::RequestDigest;
+use protocol::{Fingerprint, RequestDigest};
 
 pub(crate) use self::binding::{Binding, is_from_anyone};
 use self::escapes::Escapes;

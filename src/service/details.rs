@@ -16,10 +16,9 @@ use std::collections::BTreeMap;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use protocol::derived::{derived_key, scoped_key};
-use protocol::internal::RequestDigest;
-use protocol::internal::lineage::Attempt;
-use protocol::internal::record::Generation;
-use protocol::{Fence, IdempotencyKey, RecordName};
+use protocol::lineage::Attempt;
+use protocol::record::Generation;
+use protocol::{Fence, IdempotencyKey, RecordName, RequestDigest};
 
 pub(crate) use self::comparison::{Comparison, PartHashes};
 use self::head::Head;

@@ -17,12 +17,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster::SubmitError;
 use cluster::features::RELEASE_0_8;
-use protocol::internal::command::Verdict;
-use protocol::internal::steps::Steering;
-use protocol::internal::stored::Sealed;
-use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
+use protocol::command::Verdict;
 use protocol::record::State;
-use protocol::{Fence, RecordName};
+use protocol::steps::Steering;
+use protocol::stored::Sealed;
+use protocol::{Claim, Command, CommandOutput, Fence, Outcome, Record, RecordName};
 
 use self::envelope::{
     DecryptError, decrypt_details, decrypt_response, decrypt_value, encrypt_details,

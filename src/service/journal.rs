@@ -7,10 +7,9 @@ pub(crate) mod wire;
 use cluster::features::{PINNED_JOURNALS, RELEASE_0_7};
 use cluster::meta::{EndedScope, Quarantine};
 use metrics::{counter, gauge};
-use protocol::internal::Command;
-use protocol::internal::journal::{Access, Journal, JournalClaim, Marker, Progress, Sender};
-use protocol::internal::steps::{Report, Step};
-use protocol::{Millis, RecordName, Timestamp};
+use protocol::journal::{Access, Journal, JournalClaim, Marker, Progress, Sender};
+use protocol::steps::{Report, Step};
+use protocol::{Command, Millis, RecordName, Timestamp};
 
 pub(crate) use self::operation::ResumingOperation;
 use super::backend::Store;

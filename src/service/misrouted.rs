@@ -15,10 +15,10 @@ use std::time::Instant;
 
 use http::header::{CONTENT_ENCODING, LOCATION};
 use http::response::Parts;
-use protocol::internal::record::{Generation, State};
-use protocol::internal::{Claim, Command, CommandOutput, Outcome, Record};
 use protocol::lease::FORGET_WAIT;
+use protocol::record::{Generation, State};
 use protocol::response::StoredHeader;
+use protocol::{Claim, Command, CommandOutput, Outcome, Record};
 use sha2::{Digest, Sha256};
 
 use super::backend::Store;

@@ -3,7 +3,7 @@
 //! A request has one current name, and a name under each [former naming](crate::config::naming).
 //! If one of those still has a record, that record decides the request. Otherwise it never will,
 //! and the current name is used. Each name is also looked up in the draining shard sets of its
-//! home. `protocol/src/internal/naming.rs` has the rules.
+//! home. `protocol/src/naming.rs` has the rules.
 
 mod call;
 mod caller;

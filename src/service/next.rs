@@ -1,14 +1,13 @@
-//! Gives [`protocol::internal::next`] what it needs to know about a record's operation.
+//! Gives [`protocol::next`] what it needs to know about a record's operation.
 
 mod advice;
 pub(crate) mod monitor;
 
 use std::sync::Arc;
 
-use protocol::internal::Record;
-use protocol::internal::next::{Next, Operation, next};
-use protocol::internal::record::{Generation, OnUnknown};
-use protocol::{RecordName, Timestamp};
+use protocol::next::{Next, Operation, next};
+use protocol::record::{Generation, OnUnknown};
+use protocol::{Record, RecordName, Timestamp};
 
 pub(crate) use self::advice::advice;
 use super::backend::Store;

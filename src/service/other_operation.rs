@@ -5,8 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use protocol::RecordName;
-use protocol::internal::Record;
+use protocol::{Record, RecordName};
 use tokio::time::timeout;
 
 use super::backend::Store;

@@ -13,7 +13,7 @@
 //!
 //! Shards know neither the policy nor which parts are open, so every claim carries a
 //! [`QuarantineRule`]. This file chooses that rule, and
-//! `protocol/src/internal/decide/quarantine.rs` applies it. The submodules answer the remaining
+//! `protocol/src/decide/quarantine.rs` applies it. The submodules answer the remaining
 //! questions:
 //!
 //! - `endings`: is an operation open, even if it has been renamed since it was opened?
@@ -34,14 +34,13 @@ pub(crate) mod upkeep;
 
 use std::time::{Duration, Instant};
 
-use cluster::features::{ENVELOPES, RECORD_ANNEX};
+use cluster::ClusterTime;
+use cluster::features::ENVELOPES;
 use cluster::meta::Quarantine;
-use cluster::{Client, ClusterTime};
 use protocol::annex::{LookupResult, QuarantineRule};
-use protocol::internal::record::OnUnknown;
-use protocol::internal::{Claim, Record};
 use protocol::lease::DRAIN_MARGIN;
-use protocol::{Millis, RecordName, Timestamp};
+use protocol::record::OnUnknown;
+use protocol::{Claim, Millis, Record, RecordName, Timestamp};
 
 use self::endings::{EndedBy, Endings};
 pub(crate) use self::escapes::Escapes;
@@ -67,10 +66,8 @@ pub(super) fn mark(
     route: &RouteMatch<'_>,
     tenant: &str,
 ) {
-    // A custom backend may reveal a quarantine only through its own rule. The backend also chooses
-    // the rule if it cannot store the annex, which is the part of a record that a held key needs.
-    if store.hides_quarantine() || !store.stores_annex() {
-        claim.quarantine = store.quarantine_rule(tenant, &route.name);
+    // A held key needs the annex of its record.
+    if !store.stores_annex() {
         return;
     }
     claim.quarantine = rule_under(store, policy, route, tenant);
@@ -128,28 +125,6 @@ pub(crate) fn is_closed(
         Endings { quarantine, scopes, policy }.of(tenant, route.settings, &route.name)
     });
     ended == Some(None)
-}
-
-/// Returns the rule for a custom backend that wraps the cluster, or `None` if the cluster is not in
-/// quarantine or cannot hold keys yet.
-///
-/// Such a backend has no policy. It can neither follow renames nor wait for a reconciler, so its
-/// rule is to hold unknown keys, unless an operator has opened their tenant or operation.
-pub(super) fn rule(client: &Client, tenant: &str, operation: &str) -> Option<QuarantineRule> {
-    let rule = client.with_quarantine(|quarantine, ended| {
-        if quarantine.ended.is_some() || client.feature_version() < RECORD_ANNEX {
-            None
-        } else if ended
-            .iter()
-            .any(|it| it.covers(tenant, operation) && EndedBy::of(&it.end) == EndedBy::Operator)
-        {
-            Some(QuarantineRule::Exempt { epoch: quarantine.epoch })
-        } else {
-            let restored_at = restored_at(quarantine, client.cluster_time());
-            Some(QuarantineRule::Hold { restored_at, lookup_max_age: None })
-        }
-    });
-    rule.flatten()
 }
 
 /// Returns the time from which to count the grace period of the lost cluster's requests, which may

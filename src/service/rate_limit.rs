@@ -26,7 +26,7 @@ type Limiter = RateLimiter<NotKeyed, InMemoryState, Boot, NoOpMiddleware<Duratio
 const UNLISTED_MAX: usize = 65_536;
 
 /// One limiter per tenant.
-pub struct RateLimits {
+pub(crate) struct RateLimits {
     clock: Boot,
     /// Empty if rate limiting is disabled.
     tenants: HashMap<String, Limiter>,
@@ -36,7 +36,7 @@ pub struct RateLimits {
 
 impl RateLimits {
     /// Creates limiters with their full burst available.
-    pub fn new(policy: &Policy, clock: BootClock) -> Self {
+    pub(crate) fn new(policy: &Policy, clock: BootClock) -> Self {
         let clock = Boot(clock);
         let tenants = match policy.rate_limit {
             None => HashMap::new(),
@@ -52,7 +52,7 @@ impl RateLimits {
     }
 
     /// Whether rate limiting is enabled.
-    pub fn limits(&self) -> bool {
+    pub(crate) fn limits(&self) -> bool {
         self.others.is_some()
     }
 
@@ -61,7 +61,7 @@ impl RateLimits {
     /// # Errors
     ///
     /// `rate-limited`, with the retry delay. Rejected requests are not counted.
-    pub fn admit(&self, tenant: &str) -> Result<(), Problem> {
+    pub(crate) fn admit(&self, tenant: &str) -> Result<(), Problem> {
         let Some((limit, others)) = &self.others else { return Ok(()) };
         let checked = match self.tenants.get(tenant) {
             Some(listed) => listed.check(),

@@ -20,11 +20,10 @@ use cluster::SubmitError;
 use futures_util::future::join_all;
 use protocol::annex::LookupResult;
 use protocol::cause::Cause;
-use protocol::internal::Record;
-use protocol::internal::next::{Operation, next};
-use protocol::internal::reconcile::{Finding, Reconciliation};
-use protocol::internal::record::{Generation, State};
-use protocol::{Millis, RecordName, Timestamp};
+use protocol::next::{Operation, next};
+use protocol::reconcile::{Finding, Reconciliation};
+use protocol::record::{Generation, State};
+use protocol::{Millis, Record, RecordName, Timestamp};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

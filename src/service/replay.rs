@@ -11,17 +11,17 @@ use crate::config::ReplayMode;
 use crate::problem::{Code, Problem};
 
 /// Marks a replayed response.
-pub const REPLAYED: HeaderName = crate::protocols::REPLAYED;
+pub(crate) const REPLAYED: HeaderName = crate::protocols::REPLAYED;
 
 /// Seconds until the key expires.
-pub const EXPIRES: HeaderName = HeaderName::from_static("idempotency-expires");
+pub(crate) const EXPIRES: HeaderName = HeaderName::from_static("idempotency-expires");
 
 /// Marks a response that has a newer revision.
-pub const STALE: HeaderName = HeaderName::from_static("idempotency-stale");
+pub(crate) const STALE: HeaderName = HeaderName::from_static("idempotency-stale");
 
 /// The response to a retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplayResponse {
+pub(crate) struct ReplayResponse {
     /// The selected revision, with its complete body.
     pub response: StoredResponse,
     /// Whether to mark the response as stale.
@@ -35,7 +35,7 @@ impl ReplayResponse {
     ///
     /// `replay-redirect` in redirect mode if a successful outcome has a `Location`;
     /// `response-not-replayable` if the body was not stored.
-    pub fn by(mode: ReplayMode, replay: Replay) -> Result<Self, Problem> {
+    pub(crate) fn by(mode: ReplayMode, replay: Replay) -> Result<Self, Problem> {
         let there = if mode == ReplayMode::Redirect { resource(&replay) } else { None };
         let Replay { response: first, newest, .. } = replay;
         let stale = mode == ReplayMode::SnapshotFreshness && newest.is_some();
@@ -57,19 +57,19 @@ impl ReplayResponse {
 
 /// Whether the revision was captured from a client's read rather than submitted by the upstream
 /// service. Captured revisions have a `Content-Location`.
-pub fn was_seen(revision: &StoredResponse) -> bool {
+pub(crate) fn was_seen(revision: &StoredResponse) -> bool {
     revision.headers.iter().any(|header| header.name == CONTENT_LOCATION.as_str())
 }
 
 /// Hides a revision captured from another client's read. Its existence may still be reported.
-pub fn without_looks(mode: ReplayMode, replay: Replay) -> Replay {
+pub(crate) fn without_looks(mode: ReplayMode, replay: Replay) -> Replay {
     let visible =
         |newest: &StoredResponse| mode == ReplayMode::SnapshotFreshness || !was_seen(newest);
     Replay { newest: replay.newest.filter(visible), ..replay }
 }
 
 /// The `Location` of a successful outcome, preferring the newest revision.
-pub fn resource(replay: &Replay) -> Option<HeaderValue> {
+pub(crate) fn resource(replay: &Replay) -> Option<HeaderValue> {
     let first = &replay.response;
     let there = replay.newest.as_ref().and_then(location).or_else(|| location(first));
     there.filter(|_| (200..300).contains(&first.status))
@@ -108,7 +108,7 @@ fn not_replayable(response: &StoredResponse) -> Problem {
 }
 
 /// Formats the digest of an omitted body according to RFC 9530.
-pub fn digest_text(measure: &BodySummary) -> String {
+pub(crate) fn digest_text(measure: &BodySummary) -> String {
     format!("sha-256=:{}:", BASE64.encode(measure.sha256))
 }
 

@@ -3,10 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::internal::{ClaimError, ClaimOptions};
-use cluster::{Certainty, SubmitError};
-use protocol::internal::{Claim, Command, CommandOutput, Outcome, RequestDigest};
-use protocol::{Fingerprint, ShardPosition};
+use cluster::{Certainty, ClaimError, ClaimOptions, SubmitError};
+use protocol::{Claim, Command, CommandOutput, Fingerprint, Outcome, RequestDigest, ShardPosition};
 
 use crate::config::ReplayMode;
 use crate::net::offload;

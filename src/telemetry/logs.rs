@@ -43,7 +43,7 @@ static ACCESS_LOG: AtomicBool = AtomicBool::new(false);
 
 /// The log output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum LogFormat {
+pub(crate) enum LogFormat {
     /// One JSON object per line.
     Json,
     /// Human-readable text.
@@ -51,17 +51,7 @@ pub enum LogFormat {
 }
 
 /// Logs events of `level` and above to stderr. Panics are logged as events so that JSON output
-/// stays valid.
-///
-/// # Errors
-///
-/// Fails if a subscriber is already installed.
-pub fn logs(format: LogFormat, level: Level) -> Result<(), TelemetryError> {
-    install(format, level, level, false, None)
-}
-
-/// Like [`logs`], with [`POLICY_ADVICE`], the access log and traces, none of which depends on
-/// `level`.
+/// stays valid. [`POLICY_ADVICE`], the access log and traces do not depend on `level`.
 pub(crate) fn install(
     format: LogFormat,
     level: Level,

@@ -1,13 +1,13 @@
 //! The Prometheus recorder and the metric names.
 
-pub mod api;
-pub mod gateway;
+pub(crate) mod api;
+pub(crate) mod gateway;
 pub(crate) mod process;
 pub(crate) mod reconciler;
 
 use std::time::Duration;
 
-use cluster::internal::MetricCatalog;
+use cluster::MetricCatalog;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 
 use super::TelemetryError;
@@ -34,7 +34,7 @@ pub(crate) use cached;
 ///
 /// # Errors
 /// When one is installed already.
-pub fn metrics() -> Result<PrometheusHandle, TelemetryError> {
+pub(crate) fn metrics() -> Result<PrometheusHandle, TelemetryError> {
     let handle = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &SECONDS)?
         .install_recorder()?;
@@ -47,7 +47,7 @@ pub fn metrics() -> Result<PrometheusHandle, TelemetryError> {
 }
 
 /// Runs periodic recorder maintenance until the task is dropped.
-pub async fn upkeep(handle: PrometheusHandle) {
+pub(crate) async fn upkeep(handle: PrometheusHandle) {
     loop {
         tokio::time::sleep(UPKEEP).await;
         handle.run_upkeep();

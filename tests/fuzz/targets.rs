@@ -7,9 +7,8 @@ use cluster::testing::formats::formats;
 use oncegate::config::terms::PublishedTerms;
 use oncegate::config::{Policy, Severity};
 use protocol::fingerprint::{FingerprintInput, OutlineKey, Place, RequestParts, Rules};
-use protocol::internal::RequestDigest;
 use protocol::key::is_quoted;
-use protocol::{Fingerprint, IdempotencyKey, RecordName};
+use protocol::{Fingerprint, IdempotencyKey, RecordName, RequestDigest};
 use serde_json::value::RawValue;
 
 /// A fuzz target.

@@ -21,7 +21,7 @@ const LAYERS: &[&[&str]] = &[
 ];
 
 /// Files that only gather other modules, and the simulation hooks, which release builds omit.
-const EXEMPT: &[&str] = &["lib", "main", "compat", "testing"];
+const EXEMPT: &[&str] = &["lib", "main", "testing"];
 
 /// For each module, the modules that it imports, each with a file that does so.
 type Graph = BTreeMap<String, BTreeMap<String, String>>;
@@ -112,7 +112,6 @@ fn edge_modules_import_only_lower_layers() {
     let modules: BTreeSet<_> = graph.keys().map(String::as_str).collect();
     assert_eq!(modules, LAYERS.concat().into_iter().collect(), "list every module in LAYERS");
     let layer = |module: &str| LAYERS.iter().position(|layer| layer.contains(&module));
-    // A path without a layer is one of the old ones in `compat`.
     check(&violations(&graph, |from, to| layer(to).is_none() || layer(to) >= layer(from)));
 }
 

@@ -9,8 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::internal::Record;
-use protocol::{RecordName, Timestamp};
+use protocol::{Record, RecordName, Timestamp};
 use ring::digest::{Context, SHA256};
 use tokio::sync::watch;
 
@@ -175,7 +174,6 @@ impl Backup {
     ///
     /// # Errors
     /// If the shard's file cannot be read.
-    #[doc(hidden)]
     pub fn visit_records(
         &self,
         shard: ShardId,

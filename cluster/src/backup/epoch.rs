@@ -31,7 +31,6 @@ impl Backup {
     ///
     /// # Errors
     /// If the location cannot be read or written.
-    #[doc(hidden)]
     pub async fn has_writer(&self) -> Result<bool, BackupError> {
         match &self.source {
             Some(store) => objects::has_writer(&**store, self.at()).await,

@@ -86,7 +86,6 @@ pub trait ObjectStore: Display + Send + Sync {
 
     /// Whether [`Self::exists`] costs less than a listing, and sees a new object as soon. On a
     /// network mount it does not, because the kernel remembers that a name was missing.
-    #[doc(hidden)]
     fn prefers_lookups(&self) -> bool {
         false
     }

@@ -6,8 +6,7 @@
 
 use std::collections::HashSet;
 
-use protocol::internal::Record;
-use protocol::{RecordName, Timestamp};
+use protocol::{Record, RecordName, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 

@@ -287,7 +287,6 @@ fn nested_restore(epoch: u8) -> String {
 impl Backup {
     /// Whether its cluster was in quarantine. It then also lacks the requests of an earlier lost
     /// cluster, whose policies it does not have.
-    #[doc(hidden)]
     pub fn was_quarantined(&self) -> bool {
         self.manifest.shards.values().any(|shard| shard.state.in_quarantine)
     }
@@ -297,7 +296,6 @@ impl Client {
     /// Whether this cluster was restored from a backup that [was quarantined][quarantined].
     ///
     /// [quarantined]: Backup::was_quarantined
-    #[doc(hidden)]
     pub fn inherits_quarantine(&self) -> bool {
         let epoch = self.with_quarantine(|quarantine, _| quarantine.epoch);
         epoch.is_some_and(|epoch| self.constant(&nested_restore(epoch)).is_some())

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use bytes::Bytes;
-use protocol::internal::record::{Record, Tombstone, Watermark};
+use protocol::record::{Record, Tombstone, Watermark};
 use protocol::{RecordName, Timestamp};
 
 use super::directory::Backup;

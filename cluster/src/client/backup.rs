@@ -26,7 +26,6 @@ impl Client {
     ///
     /// # Errors
     /// See [`SubmitError`]; any may be retried.
-    #[doc(hidden)]
     pub async fn unknown_since(&self, deadline: Instant) -> Result<Timestamp, SubmitError> {
         let (_, page) = self.first_page(self.any_shard(), &PageRequest::State, deadline).await?;
         let has_lagged = page.extension.clock.may_understate_quarantine(page.state.position.epoch);
@@ -37,7 +36,6 @@ impl Client {
     ///
     /// # Errors
     /// See [`SubmitError`]; any may be retried.
-    #[doc(hidden)]
     pub async fn is_quarantined(
         &self,
         shard: ShardId,
@@ -47,8 +45,8 @@ impl Client {
         Ok((!page.state.is_filling).then_some(page.state.in_quarantine))
     }
 
-    /// The shards that requests use, in order.
-    pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+    /// The shards that requests use, in order, including those that are draining.
+    pub fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         self.inner.router.shard_ids()
     }
 
@@ -58,7 +56,7 @@ impl Client {
     }
 
     /// The shard that a name belongs to.
-    pub(crate) fn shard_of(&self, name: &RecordName) -> ShardId {
+    pub fn shard_of(&self, name: &RecordName) -> ShardId {
         self.inner.router.shard_of(name)
     }
 

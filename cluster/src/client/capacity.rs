@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::RecordName;
 
-use super::{Client, RecordClient};
+use super::Client;
 use crate::capacity::{DefaultQuotas, StorageReport};
 use crate::clock;
 use crate::types::NodeId;
@@ -19,11 +19,11 @@ pub fn storage_reports(client: &Client) -> BTreeMap<NodeId, StorageReport> {
     client.router().storage_reports()
 }
 
-impl RecordClient<'_> {
+impl Client {
     /// Whether the replicas of `name` can spare `bytes` that need not be stored. If so, counts
     /// them as spent. Reads only memory.
-    pub fn take_spare_storage(self, name: &RecordName, bytes: u64) -> bool {
-        let router = self.0.router();
+    pub fn take_spare_storage(&self, name: &RecordName, bytes: u64) -> bool {
+        let router = self.router();
         let metadata = router.metadata();
         let shard = metadata.shards.get(usize::from(router.shard_of(name).0));
         let replicas = shard.map(|shard| shard.goal()).unwrap_or_default();

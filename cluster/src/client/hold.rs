@@ -69,14 +69,12 @@ impl Client {
     }
 
     /// Whether this cluster was restored as a drill.
-    #[doc(hidden)]
     pub fn is_drill(&self) -> bool {
         self.hold() == Some(Hold::Drill)
     }
 
     /// While this cluster awaits a restore: a running node of the cluster that one of its nodes
     /// belonged to. A node that does not respond, or runs an earlier release, reports none.
-    #[doc(hidden)]
     pub async fn former_peer(&self) -> Option<NodeId> {
         let transport = self.router().transport();
         let queries = transport.connected().into_iter().map(|node| {

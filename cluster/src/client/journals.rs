@@ -2,17 +2,17 @@
 
 use std::time::Instant;
 
-use protocol::internal::journal::Database;
+use protocol::journal::Database;
 
-use super::RecordClient;
+use super::Client;
 use crate::error::SubmitError;
 use crate::meta::databases::{Acceptance, DatabaseChange};
 use crate::meta::{MetaCommand, Refusal};
 
-impl RecordClient<'_> {
+impl Client {
     /// The local copy of the latest [note](Self::note_journal) about `operation`.
-    pub fn has_journal(self, operation: &str) -> Option<bool> {
-        self.0.inner.router.meta_state().summary.journals.get(operation).copied()
+    pub fn has_journal(&self, operation: &str) -> Option<bool> {
+        self.inner.router.meta_state().summary.journals.get(operation).copied()
     }
 
     /// Stores what a response has shown, and returns once the local copy has it.
@@ -20,7 +20,7 @@ impl RecordClient<'_> {
     /// # Errors
     /// See [`SubmitError`]; the call is safe to repeat.
     pub async fn note_journal(
-        self,
+        &self,
         operation: &str,
         has_journal: bool,
         deadline: Instant,
@@ -29,13 +29,13 @@ impl RecordClient<'_> {
     }
 
     /// What the local copy of the metadata says about a database, for one tenant's operation.
-    pub fn database(self, id: &str, operation: &str, tenant: &str) -> Database {
-        self.0.inner.router.meta_state().summary.databases.describe(id, operation, tenant)
+    pub fn database(&self, id: &str, operation: &str, tenant: &str) -> Database {
+        self.inner.router.meta_state().summary.databases.describe(id, operation, tenant)
     }
 
     /// Whether the local copy has a [note](Self::note_database) about this database.
-    pub fn has_seen_database(self, id: &str) -> bool {
-        self.0.inner.router.meta_state().summary.databases.seen.contains_key(id)
+    pub fn has_seen_database(&self, id: &str) -> bool {
+        self.inner.router.meta_state().summary.databases.seen.contains_key(id)
     }
 
     /// Notes for backups that a request has run in this database.
@@ -43,7 +43,7 @@ impl RecordClient<'_> {
     /// # Errors
     /// As [`Self::note_journal`].
     pub async fn note_database(
-        self,
+        &self,
         id: String,
         deadline: Instant,
     ) -> Result<Result<u64, Refusal>, SubmitError> {
@@ -55,7 +55,7 @@ impl RecordClient<'_> {
     /// # Errors
     /// As [`Self::note_journal`].
     pub async fn accept_database(
-        self,
+        &self,
         acceptance: Acceptance,
         deadline: Instant,
     ) -> Result<Result<u64, Refusal>, SubmitError> {
@@ -63,13 +63,13 @@ impl RecordClient<'_> {
     }
 
     async fn note(
-        self,
+        &self,
         command: MetaCommand,
         deadline: Instant,
     ) -> Result<Result<u64, Refusal>, SubmitError> {
-        let outcome = self.0.extend(0, command, deadline).await?;
+        let outcome = self.extend(0, command, deadline).await?;
         if let Ok(version) = outcome {
-            self.0.await_version(version, deadline).await?;
+            self.await_version(version, deadline).await?;
         }
         Ok(outcome)
     }

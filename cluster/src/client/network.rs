@@ -2,7 +2,7 @@
 
 use protocol::RecordName;
 
-use super::{Client, RecordClient};
+use super::Client;
 use crate::features::RELEASE_0_7;
 use crate::links::{Bottleneck, Costs, LeaderReason, NetworkStatus};
 use crate::types::ShardId;
@@ -37,19 +37,19 @@ impl Client {
     }
 }
 
-impl RecordClient<'_> {
+impl Client {
     /// The link or the disk that delays the commands of a record, if any. `name` is called only
     /// while that is possible.
-    pub fn bottleneck(self, name: impl FnOnce() -> Option<RecordName>) -> Option<Bottleneck> {
-        let router = self.0.router();
+    pub fn bottleneck(&self, name: impl FnOnce() -> Option<RecordName>) -> Option<Bottleneck> {
+        let router = self.router();
         let name = router.flow.has_paths().then(name)??;
         router.flow.path(router.shard_of(&name))?.bottleneck()
     }
 
     /// Whether the shard of `name` is changing its leader while this process reaches a majority of
     /// its replicas. A claim is then worth a longer wait.
-    pub fn awaits_election(self, name: &RecordName) -> bool {
-        let router = self.0.router();
+    pub fn awaits_election(&self, name: &RecordName) -> bool {
+        let router = self.router();
         router.awaits_election(router.shard_of(name))
     }
 }

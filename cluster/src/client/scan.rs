@@ -3,11 +3,10 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use protocol::RecordName;
-use protocol::internal::Record;
+use protocol::{Record, RecordName};
 use serde::{Deserialize, Serialize};
 
-use super::RecordClient;
+use super::Client;
 use crate::codec::Enveloped;
 use crate::control::backup_pages::PageRequest;
 use crate::error::SubmitError;
@@ -33,29 +32,26 @@ pub struct ScanPage {
     pub next: Option<ScanCursor>,
 }
 
-impl RecordClient<'_> {
-    /// See [`Client::scan`](super::Client::scan).
+impl Client {
+    /// Reads one page of one shard, as a backup does, and returns the records of `tenant` in it. If
+    /// a cursor has expired or is used twice, its shard is read again from the start.
     pub async fn scan(
-        self,
+        &self,
         tenant: &str,
         cursor: ScanCursor,
         deadline: Instant,
     ) -> Result<ScanPage, SubmitError> {
         // Shards that were dropped meanwhile were empty.
         let start_of = |first: u16| {
-            self.0
-                .shards()
-                .find(|id| id.0 >= first)
-                .map(|id| ScanCursor { shard: id.0, view: None })
+            self.shards().find(|id| id.0 >= first).map(|id| ScanCursor { shard: id.0, view: None })
         };
         let shard = ShardId(cursor.shard);
         let restart = ScanPage { records: Vec::new(), next: start_of(shard.0) };
         let (node, page) = match cursor.view {
             _ if restart.next.as_ref().is_none_or(|it| it.shard != shard.0) => return Ok(restart),
-            None => self.0.first_page(shard, &PageRequest::First { known: None }, deadline).await?,
+            None => self.first_page(shard, &PageRequest::First { known: None }, deadline).await?,
             Some((node, view, name)) => {
                 match self
-                    .0
                     .next_page(node, shard, &PageRequest::Behind { view, name }, deadline)
                     .await
                 {

@@ -7,10 +7,10 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use protocol::RecordName;
-use protocol::internal::next::RETRIED;
-use protocol::internal::stored::SCHEDULED;
+use protocol::next::RETRIED;
+use protocol::stored::SCHEDULED;
 
-use super::RecordClient;
+use super::Client;
 use crate::control::queries::{Answer, Query, StatusQuery};
 use crate::control::stored::StoredQuery;
 use crate::error::SubmitError;
@@ -18,10 +18,11 @@ use crate::raft::recent::RecentQuery;
 use crate::raft::{SearchPage, without_content};
 use crate::types::ShardId;
 
-impl RecordClient<'_> {
-    /// See [`Client::search`](super::Client::search).
+impl Client {
+    /// The next records after `after` that have one of the search terms. Reads the leaders' applied
+    /// state.
     pub async fn search(
-        self,
+        &self,
         terms: Vec<u64>,
         after: Option<RecordName>,
         deadline: Instant,
@@ -29,9 +30,10 @@ impl RecordClient<'_> {
         self.search_all(&Query::WithTerms { terms, after }, deadline).await
     }
 
-    /// See [`Client::scan_unindexed`](super::Client::scan_unindexed).
+    /// Like [`Client::search`], for the records that have no search terms. Each step reads about
+    /// 1 MiB of every shard.
     pub async fn scan_unindexed(
-        self,
+        &self,
         after: Option<RecordName>,
         deadline: Instant,
     ) -> Result<SearchPage, SubmitError> {
@@ -41,7 +43,7 @@ impl RecordClient<'_> {
     /// A step of a scan for the records that first stored one of `statuses`. Requires
     /// [`RELEASE_0_6`](crate::features::RELEASE_0_6).
     pub async fn with_statuses(
-        self,
+        &self,
         statuses: RangeInclusive<u16>,
         after: Option<RecordName>,
         deadline: Instant,
@@ -52,7 +54,7 @@ impl RecordClient<'_> {
     /// A page of the requests in `shards` that are being retried or await a background attempt.
     /// Every other request that has failed is in the indeterminate queue.
     pub async fn retried(
-        self,
+        &self,
         shards: Vec<ShardId>,
         after: Option<RecordName>,
         deadline: Instant,
@@ -63,7 +65,7 @@ impl RecordClient<'_> {
 
     /// The records that have these names, read through the log and reduced as in any search.
     pub async fn named(
-        self,
+        &self,
         names: Vec<RecordName>,
         deadline: Instant,
     ) -> Result<SearchPage, SubmitError> {
@@ -75,32 +77,27 @@ impl RecordClient<'_> {
         Ok(SearchPage { records, ..SearchPage::default() })
     }
 
-    /// The shard that would have the record `name`.
-    pub fn shard_of(self, name: &RecordName) -> ShardId {
-        self.0.shard_of(name)
-    }
-
     /// The first name in `shard` that sorts after the bytes `after`.
     pub async fn name_after(
-        self,
+        &self,
         shard: ShardId,
         after: Option<Bytes>,
         deadline: Instant,
     ) -> Result<Option<RecordName>, SubmitError> {
-        let page = self.0.records_after(shard, after, 0, 0, deadline).await?;
+        let page = self.records_after(shard, after, 0, 0, deadline).await?;
         Ok(page.entries.first().map(|(name, _)| RecordName::from_bytes(name.to_vec())))
     }
 
     /// The shards that this process leads.
-    pub fn led_shards(self) -> Vec<ShardId> {
-        let router = &self.0.inner.router;
-        self.0.shards().filter(|shard| router.leader(*shard) == Some(router.own())).collect()
+    pub fn led_shards(&self) -> Vec<ShardId> {
+        let router = &self.inner.router;
+        self.shards().filter(|shard| router.leader(*shard) == Some(router.own())).collect()
     }
 
     /// Up to `limit` of each shard's newest records, of `tenants` or of all. Requires
     /// [`ENVELOPES`](crate::features::ENVELOPES).
     pub async fn recent(
-        self,
+        &self,
         tenants: Option<BTreeSet<String>>,
         limit: usize,
         deadline: Instant,
@@ -108,39 +105,33 @@ impl RecordClient<'_> {
         self.search_all(&Query::Recent(RecentQuery { tenants, limit }), deadline).await
     }
 
-    /// The shards that hold records, including those that are draining.
-    pub fn shards(self) -> Vec<ShardId> {
-        self.0.shards().collect()
-    }
-
     /// A page of the stored requests in `shard` that a gateway in `region` should resend, reduced
     /// to their schedules. Requires [`RELEASE_0_5`](crate::features::RELEASE_0_5).
     pub async fn scheduled(
-        self,
+        &self,
         shard: ShardId,
         region: &str,
         after: Option<RecordName>,
         deadline: Instant,
     ) -> Result<SearchPage, SubmitError> {
         let query = Query::Stored(StoredQuery { region: region.to_owned(), after });
-        match self.0.inner.control.queries.ask_once(shard, &query, deadline).await? {
+        match self.inner.control.queries.ask_once(shard, &query, deadline).await? {
             Answer::Search(page) => Ok(page),
             _ => Err(SubmitError::Lost),
         }
     }
 
-    async fn search_all(self, query: &Query, until: Instant) -> Result<SearchPage, SubmitError> {
-        self.search_in(self.shards(), query, until).await
+    async fn search_all(&self, query: &Query, until: Instant) -> Result<SearchPage, SubmitError> {
+        self.search_in(self.shards().collect(), query, until).await
     }
 
     async fn search_in(
-        self,
+        &self,
         shards: Vec<ShardId>,
         query: &Query,
         until: Instant,
     ) -> Result<SearchPage, SubmitError> {
-        let answers =
-            shards.into_iter().map(|id| self.0.inner.control.queries.ask(id, query, until));
+        let answers = shards.into_iter().map(|id| self.inner.control.queries.ask(id, query, until));
         let mut merged = SearchPage::default();
         for answer in try_join_all(answers).await? {
             let Answer::Search(page) = answer else { return Err(SubmitError::Lost) };

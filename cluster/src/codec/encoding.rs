@@ -10,7 +10,7 @@ use crate::features::{ENVELOPES, RELEASE_0_8};
 pub(crate) enum Encoding {
     /// Those of feature versions 5 to 7.
     Legacy,
-    /// [Envelopes](protocol::internal::envelope).
+    /// [Envelopes](protocol::envelope).
     Envelope,
     /// Envelopes, or the [`CompactForm`] of a value that has one.
     Compact,

@@ -1,9 +1,9 @@
 //! Finds the [feature version](crate::features) that a value needs.
 
-use protocol::Record;
 use protocol::annex::LookupResult;
 use protocol::cause::Cause;
-use protocol::internal::envelope::version_written;
+use protocol::envelope::version_written;
+use protocol::untagged::Record;
 use serde::Serialize;
 
 use crate::codec;
@@ -18,7 +18,7 @@ fn envelope_version(value: &impl Serialize) -> u16 {
 }
 
 /// The oldest version in which every replica can store `record`.
-pub(crate) fn version_for(record: &protocol::internal::Record) -> u16 {
+pub(crate) fn version_for(record: &protocol::Record) -> u16 {
     let version = envelope_version(record);
     if record.is_packed() {
         return version.max(RELEASE_0_8);
@@ -26,7 +26,7 @@ pub(crate) fn version_for(record: &protocol::internal::Record) -> u16 {
     if version > ENVELOPES {
         return version;
     }
-    match protocol::internal::to_legacy(record) {
+    match protocol::untagged::to_untagged(record) {
         None => ENVELOPES,
         Some(Record::Live(it)) if has_variant_of_version_8(&it) => ENVELOPES,
         Some(Record::Live(it))
@@ -42,7 +42,7 @@ pub(crate) fn version_for(record: &protocol::internal::Record) -> u16 {
 }
 
 /// The released types share these enums, so a conversion does not reveal their newer variants.
-fn has_variant_of_version_8(generation: &protocol::record::Generation) -> bool {
+fn has_variant_of_version_8(generation: &protocol::untagged::Generation) -> bool {
     let lookup = generation.trail().and_then(|trail| trail.lookup);
     matches!(generation.cause(), Cause::HandlerError | Cause::Incomplete | Cause::Blocked)
         || lookup.is_some_and(|it| it.result == LookupResult::Declined)

@@ -1,15 +1,14 @@
 //! Checks that compact forms lose nothing, pins their bytes, and prints where those bytes go.
 
+use protocol::command::Grant;
 use protocol::fingerprint::{FingerprintInput, OutlineKey, Rules};
-use protocol::internal::command::Grant;
-use protocol::internal::machine::MemoryRecords;
-use protocol::internal::record::{Generation, OnUnknown};
-use protocol::internal::{
-    Claim, Command, Machine, RecordPolicy, RecordStore, RequestDigest, anonymous_holder, packed,
-};
-use protocol::record::{Retention, State};
+use protocol::machine::MemoryRecords;
+use protocol::record::{Generation, OnUnknown, Retention, State};
 use protocol::response::{StoredBody, StoredHeader, StoredResponse};
-use protocol::{Fence, Millis, RecordName, ShardPosition, Token};
+use protocol::{
+    Claim, Command, Fence, Machine, Millis, RecordName, RecordPolicy, RecordStore, RequestDigest,
+    ShardPosition, Token, anonymous_holder, packed,
+};
 
 use super::*;
 use crate::codec::{Encoding, Enveloped, version_for};
@@ -193,7 +192,7 @@ fn bytes_of_a_key_are_accounted_for() {
     let digests = values.each_ref().map(|bytes| crc32fast::hash(bytes));
 
     let mut short_name = Vec::new();
-    protocol::internal::compact::name::shorten(&name(), &mut short_name);
+    protocol::compact::name::shorten(&name(), &mut short_name);
     let print = claim().print;
     let details = print.details().unwrap().len();
     let response = tiny().headers[0].value.len();

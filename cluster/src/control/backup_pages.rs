@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::internal::Record;
+use protocol::Record;
 use protocol::machine::ShardExtension;
 use serde::{Deserialize, Serialize};
 

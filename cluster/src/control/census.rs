@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use protocol::internal::record::{Generation, OnUnknown, Retention, State};
-use protocol::internal::{Command, Record};
 use protocol::naming::Qualifier;
-use protocol::{Fence, RecordName, Timestamp};
+use protocol::record::{Generation, OnUnknown, Retention, State};
+use protocol::{Command, Fence, Record, RecordName, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::scan_limiter::ScanLimiter;

@@ -32,9 +32,10 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<OldForward<AnnexChange>, { codec::FORWARD_ANNEX }>("forwarded annex change"),
         Format::of::<(OldQuery<Unreleased>, u64), { codec::QUERY }>("query"),
         Format::of::<(OldQuery<RecentQuery>, u64), { codec::QUERY }>("query of feature version 8"),
-        Format::of::<Response<Answer<crate::SearchPage, Unreleased>>, { codec::ANSWER }>(
-            "query answer",
-        ),
+        Format::of::<
+            Response<Answer<crate::testing::formats::old::replies::SearchPage, Unreleased>>,
+            { codec::ANSWER },
+        >("query answer"),
         Format::of::<Receipt, { codec::WIPE_RECEIPT }>("receipt of a wipe"),
         Format::of::<Wipe, { codec::WIPED }>("last wipe"),
     ]

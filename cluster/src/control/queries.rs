@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use bytes::Bytes;
-use protocol::internal::stored::SCHEDULED;
+use protocol::stored::SCHEDULED;
 use protocol::{RecordName, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;

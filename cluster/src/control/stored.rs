@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use protocol::RecordName;
-use protocol::internal::Record;
+use protocol::{Record, RecordName};
 
 use crate::raft::SearchPage;
 

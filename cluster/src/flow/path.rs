@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use protocol::internal::{Claim, Command, Outcome};
+use protocol::{Claim, Command, Outcome};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::conditions::{Conditions, Way};

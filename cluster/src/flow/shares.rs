@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
-use protocol::internal::Claim;
+use protocol::Claim;
 use xxhash_rust::xxh3::Xxh3Default;
 
 /// Whom a claim is charged to. The digests are only compared, and never leave the process.

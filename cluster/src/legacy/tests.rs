@@ -4,13 +4,12 @@ use std::fmt::Debug;
 
 use protocol::annex::{Lookup, LookupResult, QuarantineRule};
 use protocol::cause::Cause;
-use protocol::command::{Grant, Verdict};
-use protocol::fingerprint::RequestDigest;
-use protocol::internal::ReleaseEvidence;
+use protocol::command::Grant;
 use protocol::machine::MemoryRecords;
 use protocol::record::{OnUnknown, Retention};
+use protocol::untagged::{RecordPolicy, RequestDigest, Verdict};
 use protocol::{
-    Fence, Fingerprint, HolderId, Machine, Millis, RecordName, RecordPolicy, RecordStore,
+    Fence, Fingerprint, HolderId, Machine, Millis, RecordName, RecordStore, ReleaseEvidence,
     ShardPosition, Timestamp, Token,
 };
 use sha2::{Digest, Sha256};
@@ -46,9 +45,9 @@ fn name() -> RecordName {
     RecordName::from_bytes(vec![1])
 }
 
-/// Released commands that use every field of version 7, each with the record that it leaves.
-fn life() -> Vec<(protocol::Batch, protocol::Record)> {
-    use protocol::Command;
+/// Untagged commands that use every field of version 7, each with the record that it leaves.
+fn life() -> Vec<(protocol::untagged::Batch, protocol::untagged::Record)> {
+    use protocol::untagged::Command;
     let mut print = RequestDigest::from(Fingerprint { version: 1, digest: [7; 32] });
     print.set_details(b"order 4711".to_vec()).unwrap();
     print.set_search_terms(vec![4711]);
@@ -56,7 +55,7 @@ fn life() -> Vec<(protocol::Batch, protocol::Record)> {
     print.set_quarantine_rule(Some(QuarantineRule::Exempt { epoch: 2 }));
     let (lease, at, Grant { fence, token }) = (Millis::from_secs(9), Timestamp::ZERO, GRANT);
     let (retention, on_unknown) = (Retention::Forever, OnUnknown::FailClosed);
-    let claim = protocol::Claim {
+    let claim = protocol::untagged::Claim {
         name: name(),
         operation: Some("pay".into()),
         holder: HolderId::of(b"tests", b"1"),
@@ -78,9 +77,9 @@ fn life() -> Vec<(protocol::Batch, protocol::Record)> {
     ];
     let (mut machine, mut records) = (Machine::default(), MemoryRecords::default());
     let apply = |(index, (command, qualifier))| {
-        let batch = protocol::Batch { at, order: None, commands: vec![command] };
-        machine.apply_qualified(&mut records, index, &batch, &[qualifier]).unwrap();
-        (batch, records.get(&name()).unwrap().unwrap())
+        let batch = protocol::untagged::Batch { at, order: None, commands: vec![command] };
+        machine.apply_qualified(&mut records, index, &batch.clone().into(), &[qualifier]).unwrap();
+        (batch, records.get(&name()).unwrap().unwrap().into())
     };
     (1..).zip(steps).map(apply).collect()
 }
@@ -165,7 +164,7 @@ fn release_reaches_an_old_leader_without_its_evidence() {
         Command::Release { name: name(), grant: GRANT, evidence: ReleaseEvidence::Holder };
     let forward = Forward { command: Cow::Borrowed(&command), qualifier: None, timeout_ms: 9 };
     let old: PlainForward = decode(codec::FORWARD, &forward.encode(Encoding::Legacy)).unwrap();
-    assert_eq!(old, (protocol::Command::Release { name: name(), grant: GRANT }, 9));
+    assert_eq!(old, (protocol::untagged::Command::Release { name: name(), grant: GRANT }, 9));
     assert_eq!(*Forward::decode(&forward.encode(Encoding::Envelope)).unwrap().command, command);
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::Timestamp;
-use protocol::internal::journal::{Database, Replacement, origin_of};
+use protocol::journal::{Database, Replacement, origin_of};
 use serde::{Deserialize, Serialize};
 
 /// The most identities and acceptances. Replicas must agree on both. The oldest are dropped, after

@@ -28,7 +28,7 @@ pub(crate) enum Hold {
     /// The cluster was restored without reserving its epoch. This hold never ends.
     Drill,
     /// Keys may have run that this cluster lacks.
-    Outdated(#[serde(serialize_with = "protocol::internal::envelope::since::<19, _, _>")] Evidence),
+    Outdated(#[serde(serialize_with = "protocol::envelope::since::<19, _, _>")] Evidence),
 }
 
 /// What the backup location has shown. The order of the variants is part of the stored format.
@@ -54,10 +54,7 @@ pub(crate) enum HoldChange {
     /// Precedes the quarantine of a drill, so whoever knows its epoch also knows the hold.
     Drill,
     /// Holds a cluster because of the backup with this ID, and never again for the same one.
-    Outdated(
-        #[serde(serialize_with = "protocol::internal::envelope::since::<19, _, _>")] Evidence,
-        u64,
-    ),
+    Outdated(#[serde(serialize_with = "protocol::envelope::since::<19, _, _>")] Evidence, u64),
 }
 
 impl Hold {

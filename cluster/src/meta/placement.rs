@@ -8,9 +8,7 @@ use protocol::RecordName;
 use ring::digest::{SHA256, digest};
 
 use crate::meta::{SetState, ShardSet};
-
-#[doc(hidden)]
-pub use crate::compat::placement::*;
+use crate::types::ShardId;
 
 /// Number of slots that names hash to, and so the largest number of shards.
 pub const SLOTS: u16 = 4096;

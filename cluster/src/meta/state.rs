@@ -50,21 +50,14 @@ pub(crate) enum MetaCommand {
     /// Stops or allows all grants.
     Hold(HoldChange),
     /// Notes whether the handler of an operation keeps a journal.
-    Journal(
-        String,
-        #[serde(serialize_with = "protocol::internal::envelope::since::<9, _, _>")] bool,
-    ),
+    Journal(String, #[serde(serialize_with = "protocol::envelope::since::<9, _, _>")] bool),
     /// Changes what is known about the databases of required journals.
-    Databases(
-        #[serde(serialize_with = "protocol::internal::envelope::since::<10, _, _>")] DatabaseChange,
-    ),
+    Databases(#[serde(serialize_with = "protocol::envelope::since::<10, _, _>")] DatabaseChange),
     /// Notes that the backup with this ID has keys which this cluster lacks.
-    StopBackup(#[serde(serialize_with = "protocol::internal::envelope::since::<16, _, _>")] u64),
+    StopBackup(#[serde(serialize_with = "protocol::envelope::since::<16, _, _>")] u64),
     /// Ends the quarantine of a scope, even if it was ended before the active policy. That policy
     /// may have given an open operation the requests of a closed one.
-    EndScope(
-        #[serde(serialize_with = "protocol::internal::envelope::since::<17, _, _>")] EndedScope,
-    ),
+    EndScope(#[serde(serialize_with = "protocol::envelope::since::<17, _, _>")] EndedScope),
 }
 
 /// A log entry of the meta group.

@@ -3,8 +3,8 @@
 //! A shard compares stored bytes, which change with the feature version, the version of zstd and
 //! the encryption key. The sender therefore compares the original responses too.
 
-use protocol::internal::{Command, CommandOutput, Outcome, Record};
 use protocol::record::State;
+use protocol::{Command, CommandOutput, Outcome, Record};
 
 use crate::error::SubmitError;
 use crate::raft::RecordLookup;

@@ -1,8 +1,9 @@
 use std::future::ready;
 
-use protocol::ShardPosition;
-use protocol::internal::{Command, packed};
 use protocol::response::StoredHeader;
+use protocol::{Command, ShardPosition, packed};
+
+use protocol::{CommandOutput, Outcome};
 
 use super::*;
 use crate::compact::tests::{completed, completion, json, name, packed};

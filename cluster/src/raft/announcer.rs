@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use protocol::internal::Command;
+use protocol::Command;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 

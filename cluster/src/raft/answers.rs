@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
-use protocol::internal::CommandOutput;
+use protocol::CommandOutput;
 use tokio::sync::oneshot;
 
 use super::announcer::Synced;
@@ -248,8 +248,7 @@ fn are_a_majority(membership: &StoredMembership, entry: LogId, follower: u64) ->
 mod tests {
     use std::collections::BTreeSet;
 
-    use protocol::ShardPosition;
-    use protocol::internal::Outcome;
+    use protocol::{Outcome, ShardPosition};
 
     use super::super::types::Membership;
     use super::*;

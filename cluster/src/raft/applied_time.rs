@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use protocol::internal::machine::{ExtendedMachine, ShardExtension};
+use protocol::machine::{ExtendedMachine, ShardExtension};
 use protocol::{Millis, Timestamp};
 
 use crate::clock;

@@ -5,8 +5,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use protocol::Fence;
-use protocol::internal::Machine;
+use protocol::{Fence, Machine};
 
 use super::Replica;
 use crate::error::SubmitError;

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use protocol::internal::Record;
 use protocol::machine::ShardExtension;
 use protocol::record::State;
-use protocol::{RecordName, Timestamp};
+use protocol::{Record, RecordName, Timestamp};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::OwnedSemaphorePermit;
 

@@ -1,7 +1,8 @@
 //! Raft's storage and wire formats, for tests and fuzzing.
 
 use bytes::Bytes;
-use protocol::machine::{Directive, LogEntry};
+use protocol::machine::Directive;
+use protocol::untagged::LogEntry;
 
 use super::head::{Head, MetaHead, ShardMeta};
 use super::integrity::{

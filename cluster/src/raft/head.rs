@@ -1,7 +1,7 @@
 //! A group's state and log position, written atomically with its records.
 
-use protocol::internal::Machine;
-use protocol::internal::machine::{ExtendedMachine, ShardExtension};
+use protocol::Machine;
+use protocol::machine::{ExtendedMachine, ShardExtension};
 use serde::{Deserialize, Serialize};
 
 use super::record_store::ApplyError;

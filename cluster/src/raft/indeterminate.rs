@@ -1,8 +1,7 @@
 //! Collects the records that become indeterminate, for the node's log and counter.
 
 use protocol::cause::Cause;
-use protocol::internal::Record;
-use protocol::{Fence, RecordName};
+use protocol::{Fence, Record, RecordName};
 
 /// How many records are kept between two reports. The rest are only counted.
 const SAMPLES_MAX: usize = 10;

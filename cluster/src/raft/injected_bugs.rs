@@ -2,10 +2,9 @@
 
 mod rules;
 
-use protocol::Timestamp;
-use protocol::internal::machine::{ExtendedMachine, LogEntry};
-use protocol::internal::record::{Generation, State};
-use protocol::internal::{Batch, Command, CommandOutput, Record, RecordStore};
+use protocol::machine::{ExtendedMachine, LogEntry};
+use protocol::record::{Generation, State};
+use protocol::{Batch, Command, CommandOutput, Record, RecordStore, Timestamp};
 
 use super::record_store::{ApplyError, PendingRecords};
 use crate::clock::{Clock, SystemClock};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use protocol::Timestamp;
-use protocol::internal::machine::{Directive, LogEntry};
+use protocol::machine::{Directive, LogEntry};
 
 use crate::codec::{self, CodecError, Enveloped};
 
@@ -31,7 +31,7 @@ fn format(bytes: &[u8]) -> u8 {
 
 #[cfg(test)]
 mod tests {
-    use protocol::internal::Batch;
+    use protocol::Batch;
     use protocol::machine::{ClockReading, Directive};
 
     use super::*;

@@ -46,10 +46,7 @@ pub(crate) async fn drop_replica(
     let emptied = task::blocking(move || {
         let mut nothing = records.begin_install()?;
         nothing.add(&Chunk { entries: Vec::new(), next: None }, record_store::derived)?;
-        nothing.finish(&codec::encode(
-            codec::SHARD_META,
-            &Head::<protocol::internal::Machine>::default(),
-        ))
+        nothing.finish(&codec::encode(codec::SHARD_META, &Head::<protocol::Machine>::default()))
     });
     emptied.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
 }

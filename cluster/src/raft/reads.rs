@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use protocol::internal::Record;
-use protocol::internal::decide::{RecordStatus, standing};
-use protocol::{RecordName, ShardPosition, Timestamp};
+use protocol::decide::{RecordStatus, standing};
+use protocol::{Record, RecordName, ShardPosition, Timestamp};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use openraft::EntryPayload;
-use protocol::RecordName;
-use protocol::internal::Command;
-use protocol::internal::machine::LogEntry;
+use protocol::machine::LogEntry;
+use protocol::{Command, RecordName};
 use serde::{Deserialize, Serialize};
 
 use super::record_store::{self, ApplyError};

@@ -5,9 +5,8 @@
 
 use std::borrow::Cow;
 
-use protocol::RecordName;
-use protocol::internal::Record;
-use protocol::internal::compact::name::{expand, shorten};
+use protocol::compact::name::{expand, shorten};
+use protocol::{Record, RecordName};
 
 use crate::storage::records::Index;
 
@@ -27,8 +26,8 @@ impl IndexEntry {
         let times =
             [(Index::Due, record.due_at()), (Index::Indeterminate, record.indeterminate_since())];
         let times = times.into_iter().filter_map(|(index, time)| Some((index, time?.as_millis())));
-        let scheduled = record.awaits_attempt().then_some(protocol::internal::stored::SCHEDULED);
-        let retried = record.is_being_retried().then_some(protocol::internal::next::RETRIED);
+        let scheduled = record.awaits_attempt().then_some(protocol::stored::SCHEDULED);
+        let retried = record.is_being_retried().then_some(protocol::next::RETRIED);
         let terms = record.search_terms().iter().copied().chain(scheduled).chain(retried);
 
         // The other indexes are read in pages, in the order of whole names.

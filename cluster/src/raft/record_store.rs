@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use protocol::RecordName;
-use protocol::internal::machine::LogEntry;
-use protocol::internal::{Command, Record, RecordStore};
+use protocol::machine::LogEntry;
+use protocol::{Command, Record, RecordName, RecordStore};
 
 use super::indeterminate::Transitions;
 use super::record_index::IndexEntry;

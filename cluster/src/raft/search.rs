@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use protocol::RecordName;
-use protocol::internal::Record;
 use protocol::record::State;
 use protocol::response::StoredBody;
+use protocol::{Record, RecordName};
 use serde::{Deserialize, Serialize};
 
 use super::record_store;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
-use protocol::internal::machine::{ExtendedMachine, LogEntry};
+use protocol::machine::{ExtendedMachine, LogEntry};
 use protocol::{ShardPosition, Timestamp};
 use tokio::sync::watch;
 

@@ -5,12 +5,12 @@ use std::fmt;
 use bytes::Bytes;
 use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf};
 use openraft::raft::responder::Responder;
-use protocol::internal::CommandOutput;
+use protocol::CommandOutput;
 
 use super::announcer::Tickets;
 use crate::meta::Refusal;
 
-/// An encoded [`protocol::internal::machine::LogEntry`] or metadata change. Cheap to clone.
+/// An encoded [`protocol::machine::LogEntry`] or metadata change. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct EncodedBatch {
     pub(super) bytes: Bytes,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use protocol::internal::{Claim, Command};
+use protocol::{Claim, Command};
 
 use super::{RemoteLeader, Router};
 use crate::clock;

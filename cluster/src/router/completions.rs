@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use protocol::RecordName;
-use protocol::internal::Command;
+use protocol::{Command, RecordName};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout_at};
 

@@ -8,10 +8,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::ShardPosition;
-use protocol::internal::decide::answer_applied;
-use protocol::internal::{Claim, CommandOutput, Record};
+use protocol::decide::answer_applied;
 use protocol::naming::Qualifier;
+use protocol::{Claim, CommandOutput, Record, ShardPosition};
 
 use super::Router;
 use super::confirmation::{Confirmation, Entry};

@@ -1,6 +1,6 @@
 //! The router's wire formats, for tests and fuzzing.
 
-use protocol::{Claim, CommandOutput};
+use protocol::untagged::{Claim, CommandOutput};
 
 use super::ForwardRead;
 use super::confirmation::{Confirmation, former};
@@ -24,11 +24,15 @@ pub(crate) fn formats() -> Vec<Format> {
         Format::of::<PlainForward, { codec::FORWARD }>("command on its way"),
         Format::of::<Response<CommandOutput>, { codec::RESPONSE }>("answer to a command"),
         Format::of::<ForwardRead, { codec::FORWARD_READ }>("read on its way"),
-        Format::of::<Response<crate::RecordLookup>, { codec::READ_RESPONSE }>("answer to a read"),
+        Format::of::<
+            Response<crate::testing::formats::old::replies::RecordLookup>,
+            { codec::READ_RESPONSE },
+        >("answer to a read"),
         Format::of::<ForwardList, { codec::FORWARD_LIST }>("list on its way"),
-        Format::of::<Response<Vec<crate::IndeterminateRecord>>, { codec::LIST_RESPONSE }>(
-            "answer to a list",
-        ),
+        Format::of::<
+            Response<Vec<crate::testing::formats::old::replies::IndeterminateRecord>>,
+            { codec::LIST_RESPONSE },
+        >("answer to a list"),
         Format::of::<Confirmation, { codec::CONFIRMED }>("what a leader confirms"),
         Format::of::<former::Confirmation, { codec::former::CONFIRMED }>(
             "what a leader confirms, before",

@@ -6,9 +6,8 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::RecordName;
-use protocol::internal::{Command, CommandOutput, Outcome};
 use protocol::naming::Qualifier;
+use protocol::{Command, CommandOutput, Outcome, RecordName};
 use rand::RngExt;
 use serde::Serialize;
 

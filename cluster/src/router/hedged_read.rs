@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::internal::{Claim, Command, CommandOutput};
 use protocol::naming::Qualifier;
+use protocol::{Claim, Command, CommandOutput};
 use serde::{Deserialize, Serialize};
 
 use super::{ClaimError, Router};

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::internal::{Claim, Command, ReleaseEvidence};
-use protocol::{HolderId, IdempotencyKey, RecordName};
+use protocol::{Claim, Command, HolderId, IdempotencyKey, RecordName, ReleaseEvidence};
 
 use super::ReadResult;
 use crate::error::{Certainty, SubmitError};

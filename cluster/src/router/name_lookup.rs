@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
-use protocol::internal::Command;
 use protocol::naming::{NameStatus, Qualifier};
-use protocol::{Fence, RecordName};
+use protocol::{Command, Fence, RecordName};
 use serde::{Deserialize, Serialize};
 
 use super::follower_read::READ_TIMEOUT;

@@ -10,9 +10,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use protocol::internal::record::{Generation, State};
-use protocol::internal::{Claim, CommandOutput, Outcome, Record};
-use protocol::{Millis, RecordName, Timestamp};
+use protocol::record::{Generation, State};
+use protocol::{Claim, CommandOutput, Millis, Outcome, Record, RecordName, Timestamp};
 
 use super::Router;
 use super::timing::time_left;

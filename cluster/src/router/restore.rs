@@ -5,8 +5,7 @@
 
 use std::time::Instant;
 
-use protocol::RecordName;
-use protocol::internal::{Command, Outcome, Record};
+use protocol::{Command, Outcome, Record, RecordName};
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 

@@ -1,7 +1,7 @@
 //! Serves the commands and reads that other processes forward to a leader.
 
 use bytes::Bytes;
-use protocol::internal::{CommandOutput, Outcome};
+use protocol::{CommandOutput, Outcome};
 
 use super::timing::deadline_after;
 use super::{Forward, ForwardRead, Router, read_here, submit_here};

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use protocol::command::ShardCommand;
-use protocol::internal::machine::LogEntry;
-use protocol::internal::{Batch, Command, CommandOutput};
-use protocol::{RecordName, ShardPosition, Timestamp};
+use protocol::machine::LogEntry;
+use protocol::{Batch, Command, CommandOutput, RecordName, ShardPosition, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 

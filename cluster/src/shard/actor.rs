@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use protocol::decide::RecordStatus;
-use protocol::internal::Command;
-use protocol::internal::machine::{Directive, LogEntry};
-use protocol::{RecordName, Timestamp};
+use protocol::machine::{Directive, LogEntry};
+use protocol::{Command, RecordName, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, Weak};
 
-use protocol::internal::CommandOutput;
+use protocol::CommandOutput;
 
 use super::waiters::Waiters;
 use crate::error::SubmitError;

@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use protocol::decide::RecordStatus;
-use protocol::internal::{Claim, Command};
+use protocol::{Claim, Command};
 use tokio::sync::watch;
 
 use super::Submit;

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use protocol::internal::machine::{ClockReading, Directive, LogEntry};
-use protocol::internal::{Batch, Command, Record};
 use protocol::lease::{CLAIM_TTL_MAX, MAX_CLOCK_SKEW, TOMBSTONE_LIFE};
+use protocol::machine::{ClockReading, Directive, LogEntry};
 use protocol::record::State;
-use protocol::{Millis, RecordName, Timestamp};
+use protocol::{Batch, Command, Millis, Record, RecordName, Timestamp};
 use tokio::time::timeout;
 
 use crate::clock::{self, ClockGuard};

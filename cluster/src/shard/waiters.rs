@@ -1,6 +1,6 @@
 //! Delivers exactly one result to each caller waiting on a log entry.
 
-use protocol::internal::CommandOutput;
+use protocol::CommandOutput;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::SubmitResult;
@@ -104,8 +104,7 @@ impl Drop for Waiters {
 mod tests {
     use std::sync::Arc;
 
-    use protocol::ShardPosition;
-    use protocol::internal::Outcome;
+    use protocol::{Outcome, ShardPosition};
     use tokio::sync::Semaphore;
     use tokio::sync::oneshot::Receiver;
 

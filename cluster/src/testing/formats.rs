@@ -1,8 +1,8 @@
 //! Every format that is decoded from untrusted input, exposed for tests and fuzzing.
 
 use bytes::Bytes;
-use protocol::internal::compact::{CompactCommand, CompactRecord};
-use protocol::{Batch, Record};
+use protocol::compact::{CompactCommand, CompactRecord};
+use protocol::untagged::{Batch, Record};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -106,9 +106,9 @@ pub fn formats() -> Vec<Format> {
 /// A later release adds tags to these, so tests pin their values instead of seeds.
 fn envelopes() -> [Format; 8] {
     [
-        Format::of::<protocol::internal::Record, { codec::ENVELOPE }>("record envelope"),
-        Format::of::<protocol::internal::Command, { codec::ENVELOPE }>("command envelope"),
-        Format::of::<protocol::internal::Outcome, { codec::ENVELOPE }>("outcome envelope"),
+        Format::of::<protocol::Record, { codec::ENVELOPE }>("record envelope"),
+        Format::of::<protocol::Command, { codec::ENVELOPE }>("command envelope"),
+        Format::of::<protocol::Outcome, { codec::ENVELOPE }>("outcome envelope"),
         Format::of::<CompactRecord, { codec::COMPACT }>("compact record"),
         Format::of::<CompactCommand<'_>, { codec::COMPACT }>("compact command"),
         Format::of::<crate::meta::Summary, { codec::ENVELOPE }>("summary envelope"),

@@ -119,14 +119,15 @@ async fn bodies(store: &Arc<MemoryStore>) -> BTreeMap<RecordName, Option<Vec<u8>
             };
             assert!(bodies.insert(name.clone(), body).is_none(), "a record appears twice");
         };
-        backup.for_each_record(shard.shard, visit).unwrap();
+        backup.visit_records(shard.shard, visit).unwrap();
     }
     bodies
 }
 
 async fn erase(node: &Client, key: &str) {
     let record = node.read(&name(key), Instant::now() + TIMEOUT).await.unwrap().record.unwrap();
-    submit(node, Command::erase(name(key), record.generation().unwrap().id)).await;
+    submit(node, Command::Erase { name: name(key), generation: record.generation().unwrap().id })
+        .await;
 }
 
 #[tokio::test]

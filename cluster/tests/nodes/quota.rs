@@ -67,7 +67,8 @@ async fn released_keys_free_quota() {
     granted(node, "one").await;
     let grant = granted(node, "two").await;
     assert!(is_refused_for_quota(node, "three").await);
-    let release = Command::Release { name: name("two"), grant };
+    let release =
+        Command::Release { name: name("two"), grant, evidence: protocol::ReleaseEvidence::Holder };
     assert_eq!(submit(node, release).await.outcome, Outcome::Released);
     assert!(!is_refused_for_quota(node, "three").await);
     // A released key counts as new.

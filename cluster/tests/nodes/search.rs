@@ -36,7 +36,7 @@ async fn a_search_returns_each_record_once_across_shards_and_pages() {
         |number: u64| Vec::from_iter([2, 3].into_iter().filter(|it| number.is_multiple_of(*it)));
     let claims = (0..600).map(|number| async move {
         let Command::Claim(mut claim) = claim(node, &number.to_string(), "a") else { panic!() };
-        claim.print.set_search_terms(terms(number));
+        claim.set_search_terms(terms(number));
         claim.terms.retention = protocol::record::Retention::Forever;
         submit(node, Command::Claim(claim)).await.outcome
     });

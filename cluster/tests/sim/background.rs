@@ -6,13 +6,12 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use cluster::Client;
-use cluster::internal::RecordClient;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use protocol::internal::background::{Candidate, Conclusion, Scheduler};
-use protocol::internal::execution::resend::OperationState;
-use protocol::internal::next::{Actor, Next, Operation, Reason, next};
-use protocol::internal::stored::{Obstacle, StoredRequest};
+use protocol::background::{Candidate, Conclusion, Scheduler};
+use protocol::execution::resend::OperationState;
+use protocol::next::{Actor, Next, Operation, Reason, next};
+use protocol::stored::{Obstacle, StoredRequest};
 use protocol::{Fence, Millis};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -106,7 +105,7 @@ impl Gateway {
 
     async fn scan(&self) -> Vec<Candidate> {
         sleep(SCAN_PAUSE.to_std()).await;
-        let records = RecordClient(&self.process);
+        let records = &self.process;
         let mut found = Vec::new();
         for shard in records.shards() {
             let page = records.scheduled(shard, "", None, gateway::now() + TIMEOUT).await;
@@ -176,7 +175,7 @@ async fn find_unfinished(world: &World) -> Option<(Name, Next)> {
     let search = machine.spawn(async move {
         for name in names {
             let deadline = gateway::now() + HEALED;
-            let found = RecordClient(&process).read(&name_of(&name), deadline).await.unwrap();
+            let found = process.read(&name_of(&name), deadline).await.unwrap();
             let next =
                 found.record.and_then(|record| next(&record, &operation(), found.basis.time));
 

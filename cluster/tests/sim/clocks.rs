@@ -2,7 +2,6 @@
 
 mod journals;
 
-use cluster::internal::RecordClient;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -83,8 +82,7 @@ async fn run(seed: u64, step: Step, error_ms: i64) {
     }
     let (machine, client) = world.process(0).unwrap();
     let deadline = super::gateway::now() + TIMEOUT;
-    let queue =
-        machine.spawn(async move { RecordClient(&client).unsettled(None, 100, deadline).await });
+    let queue = machine.spawn(async move { client.unsettled(None, 100, deadline).await });
     let queue = queue.await.unwrap().unwrap();
     assert!(queue.iter().any(|it| it.name == super::workload::name_of(&crashed)), "{queue:?}");
     for name in [paid, during] {

@@ -102,7 +102,7 @@ impl Scene {
 
     /// How many copies the status of `node` names as a possible second cluster.
     fn alerts(&self, node: usize) -> usize {
-        cluster::internal::unverified_copies(&self.client(node)).len()
+        cluster::unverified_copies(&self.client(node)).len()
     }
 
     async fn kill(&self, node: usize) {
@@ -143,12 +143,12 @@ fn copies_are_rejected_and_named_and_disturb_no_original() {
             for nodes in [&[2][..], &[1, 2], &[0, 1, 2]] {
                 let copies = scene.start_copies(nodes).await;
                 scene.stays_undisturbed(&copies).await;
-                let named = cluster::internal::duplicates(&scene.client(2));
+                let named = cluster::duplicates(&scene.client(2));
                 assert!(named.iter().map(|it| it.node).eq(nodes.iter().copied().map(id)));
             }
 
             scene.stays_undisturbed(&[]).await;
-            assert_eq!(cluster::internal::duplicates(&scene.client(2)), []);
+            assert_eq!(cluster::duplicates(&scene.client(2)), []);
         },
     );
 }
@@ -229,7 +229,7 @@ fn copy_that_runs_0_8_is_rejected() {
         async |scene| {
             let _copies = scene.start_copies(&[2]).await;
             scene.stays_undisturbed(&[]).await;
-            assert_eq!(cluster::internal::duplicates(&scene.client(0)).len(), 1);
+            assert_eq!(cluster::duplicates(&scene.client(0)).len(), 1);
         },
     );
 }
@@ -281,10 +281,10 @@ fn original_that_lacks_what_its_copy_acknowledged_returns_as_rolled_back() {
 
             sleep(Duration::from_secs(3)).await;
             let witness = scene.client(0);
-            let fault = cluster::internal::node_fault(&witness, id(2)).unwrap();
+            let fault = cluster::node_fault(&witness, id(2)).unwrap();
             assert!(fault.contains(ROLLED_BACK), "{fault}");
             for shard in witness.status().shards.iter().filter(|shard| shard.leader.is_some()) {
-                assert!(cluster::internal::has_former_leader(&witness, shard.shard));
+                assert!(cluster::has_former_leader(&witness, shard.shard));
             }
 
             scene.world.start_all().await;

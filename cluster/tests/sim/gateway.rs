@@ -7,19 +7,19 @@ use std::pin::Pin;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use cluster::internal::RecordClient;
 use cluster::{Certainty, Client, SubmitError};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use protocol::internal::command::Claim;
-use protocol::internal::execution::resend::{Input, OperationState, Output, Resender, Schedule};
-use protocol::internal::execution::{
+use protocol::command::Claim;
+use protocol::execution::resend::{Input, OperationState, Output, Resender, Schedule};
+use protocol::execution::{
     Action, ClientResponse, Disposition, Event, Failure, RecordAt, Upstream as News,
 };
-use protocol::internal::journal::{Marker, Progress};
-use protocol::internal::{Command, CommandOutput, Outcome};
+use protocol::journal::{Marker, Progress};
 use protocol::response::StoredBody;
-use protocol::{Fence, HolderId, Millis, RecordName, StoredResponse, Token};
+use protocol::{
+    Command, CommandOutput, Fence, HolderId, Millis, Outcome, RecordName, StoredResponse, Token,
+};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -128,7 +128,7 @@ impl Driver {
                 Some(input) => input,
                 None => run.next_input().await,
             };
-            let (now, node) = (run.clock(), RecordClient(&run.driver.node));
+            let (now, node) = (run.clock(), &run.driver.node);
             run.resender.wait_through_election(now, |claim| node.awaits_election(&claim.name));
             outputs = run.resender.handle(now, input, &mut operation.lock().unwrap());
         }
@@ -139,8 +139,7 @@ impl Driver {
         if !injected_bugs::gives_up(action) || !injected_bugs::looks_first() {
             return injected_bugs::gives_up(action);
         }
-        let found =
-            in_time(RecordClient(&self.node).read(&self.claim.name, now() + READ_WAIT)).await;
+        let found = in_time(self.node.read(&self.claim.name, now() + READ_WAIT)).await;
         found.is_ok_and(|found| !injected_bugs::is_held(found.record.as_ref(), &self.claim))
     }
 }
@@ -189,8 +188,7 @@ impl Run {
         let command = Box::new(command);
         if let Command::Claim(claim) = &*command {
             // Simulated disk reads complete at once.
-            if let Some(decided) = RecordClient(&node).replay_local(claim).now_or_never().flatten()
-            {
+            if let Some(decided) = node.replay_local(claim).now_or_never().flatten() {
                 let received = Received { reply: Ok(decided), later: None };
                 let word = Word::Submitted { number, command, received };
                 return self.replies.push(Box::pin(std::future::ready(word)));
@@ -240,7 +238,7 @@ impl Run {
     fn read(&mut self, number: u32, name: RecordName) {
         let node = self.driver.node.clone();
         self.replies.push(Box::pin(async move {
-            let reply = in_time(RecordClient(&node).read(&name, now() + READ_WAIT)).await;
+            let reply = in_time(node.read(&name, now() + READ_WAIT)).await;
             let reply = reply
                 .map(|found| RecordAt { at: found.basis.time, record: found.record.map(Box::new) })
                 .map_err(failure);

@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use cluster::failpoint::{Bug, is_planted, plant};
-use protocol::internal::command::Claim;
-use protocol::internal::execution::{Action, ClientResponse, Event, Failure};
-use protocol::internal::{Command, CommandOutput, Outcome, Record, ReleaseEvidence};
+use protocol::command::Claim;
+use protocol::execution::{Action, ClientResponse, Event, Failure};
 use protocol::record::State;
-use protocol::{Millis, RecordName, ShardPosition};
+use protocol::{
+    Command, CommandOutput, Millis, Outcome, Record, RecordName, ReleaseEvidence, ShardPosition,
+};
 
 use super::{checks, run, text};
 

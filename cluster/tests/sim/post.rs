@@ -7,11 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster::internal::RecordClient;
 use cluster::{Certainty, Client, SubmitError};
-use protocol::internal::command::Verdict;
-use protocol::internal::execution::{Event, Upstream};
-use protocol::internal::{Command, CommandOutput, Outcome};
+use protocol::command::Verdict;
+use protocol::execution::{Event, Upstream};
+use protocol::{Command, CommandOutput, Outcome};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep, timeout};
@@ -268,8 +267,8 @@ fn is_definite(reply: &Reply) -> bool {
 async fn submit(history: &History, node: &Client, command: Command) -> Reply {
     let until = gateway::now() + SUBMIT_WAIT;
     let reply = match command.clone() {
-        Command::Claim(claim) => in_time(RecordClient(node).submit_or_repeat(claim, until)).await,
-        command => in_time(RecordClient(node).submit(command, until)).await,
+        Command::Claim(claim) => in_time(node.submit_or_repeat(claim, until)).await,
+        command => in_time(node.submit(command, until)).await,
     };
     if let (Command::Resolve { name, fence, verdict, force, .. }, Ok(decided)) = (&command, &reply)
         && matches!(decided.outcome, Outcome::Resolved { .. })

@@ -4,9 +4,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use protocol::Fence;
 use protocol::cause::Cause;
-use protocol::internal::Command;
+use protocol::{Command, Fence};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;

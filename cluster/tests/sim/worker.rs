@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::cause::Cause;
 use protocol::command::Grant;
-use protocol::internal::{Command, Outcome, ReleaseEvidence};
+use protocol::{Command, Outcome, ReleaseEvidence};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};

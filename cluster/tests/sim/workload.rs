@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster::Client;
-use cluster::internal::RecordClient;
-use protocol::internal::command::{Claim, ReleaseEvidence, Verdict as Decision};
-use protocol::internal::journal::{Access, Database, JournalClaim, Sender};
-use protocol::internal::lineage::Handover;
-use protocol::internal::record::{OnUnknown, RecordPolicy, Retention, State};
-use protocol::internal::{Command, Outcome, Record};
-use protocol::{Fence, Fingerprint, HolderId, IdempotencyKey, Millis, RecordName, Scope, Token};
+use protocol::command::{Claim, ReleaseEvidence, Verdict as Decision};
+use protocol::journal::{Access, Database, JournalClaim, Sender};
+use protocol::lineage::Handover;
+use protocol::record::{OnUnknown, RecordPolicy, Retention, State};
+use protocol::{
+    Command, Fence, Fingerprint, HolderId, IdempotencyKey, Millis, Outcome, Record, RecordName,
+    Scope, Token,
+};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::sync::oneshot;
@@ -193,7 +194,7 @@ impl Users {
             let result = machine.spawn(async move {
                 let claim = Command::Claim(claim(&process, &name, 0, attempt).ok()?);
                 let until = gateway::now() + Duration::from_secs(2);
-                RecordClient(&process).submit(claim, until).await.ok()
+                process.submit(claim, until).await.ok()
             });
             let result = result.await.ok().flatten().map(|decided| decided.outcome);
             if let Some(Outcome::Granted { .. }) = result {
@@ -261,10 +262,7 @@ impl Users {
 
     async fn resolve(&self, random: &mut StdRng) {
         let listed = self.with_node(random, |node| async move {
-            RecordClient(&node)
-                .unsettled(None, 20, gateway::now() + Duration::from_secs(2))
-                .await
-                .ok()
+            node.unsettled(None, 20, gateway::now() + Duration::from_secs(2)).await.ok()
         });
         let Some(listed) = listed.await else { return };
         // The newest record's request may still be executing.
@@ -368,9 +366,7 @@ impl Users {
         let (machine, process) = self.world.process(node)?;
         let name = name_of(name);
         let found = machine
-            .spawn(
-                async move { RecordClient(&process).read(&name, gateway::now() + timeout).await },
-            )
+            .spawn(async move { process.read(&name, gateway::now() + timeout).await })
             .await
             .ok()?
             .ok()?;

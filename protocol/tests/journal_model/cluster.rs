@@ -5,11 +5,13 @@
 
 use protocol::cause::Cause;
 use protocol::command::Grant;
-use protocol::internal::decide::{Context, RecordChange};
-use protocol::internal::journal::{Access, Database, Journal, JournalClaim, Sender};
-use protocol::internal::record::{Generation, OnUnknown, Retention};
-use protocol::internal::{Claim, Command, Outcome, Record, RecordPolicy, decide};
-use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition, Timestamp, Token};
+use protocol::decide::{Context, RecordChange};
+use protocol::journal::{Access, Database, Journal, JournalClaim, Sender};
+use protocol::record::{Generation, OnUnknown, Retention};
+use protocol::{
+    Claim, Command, Fence, Fingerprint, HolderId, Millis, Outcome, Record, RecordName,
+    RecordPolicy, ShardPosition, Timestamp, Token, decide,
+};
 
 /// How long both the cluster and the provider keep a key.
 pub(crate) const RETENTION: Millis = Millis::from_secs(86_400);

@@ -5,12 +5,9 @@
 //! is the production code. The operator is truthful about what the provider showed when asked.
 
 use protocol::command::Grant;
-use protocol::internal::journal::{JournalClaim, Marker};
-use protocol::internal::steps::{
-    DecisionStatus, Report, Steering, Step, StepDecision, StepVerdict,
-};
-use protocol::internal::{Command, Outcome};
-use protocol::{Fence, Millis};
+use protocol::journal::{JournalClaim, Marker};
+use protocol::steps::{DecisionStatus, Report, Steering, Step, StepDecision, StepVerdict};
+use protocol::{Command, Fence, Millis, Outcome};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use crate::cluster::{Cluster, RETENTION, name};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::Timestamp;
-use protocol::internal::journal::{Journal, Marker};
+use protocol::journal::{Journal, Marker};
 
 use crate::cluster::RETENTION;
 use crate::config::{Config, Kind, Rule};

@@ -4,18 +4,19 @@
 //! and gateways die. The shard is the production code. The handler has one step, which its journal
 //! makes happen once; the parent model checks that.
 
-use protocol::command::Grant;
-use protocol::internal::command::Verdict;
-use protocol::internal::decide::{Context, RecordChange};
-use protocol::internal::journal::{JournalClaim, Marker};
-use protocol::internal::lineage::Handover;
-use protocol::internal::next::Operation;
-use protocol::internal::record::{Generation, OnUnknown, Retention, State};
-use protocol::internal::steps::{Report, Steering};
-use protocol::internal::stored::{Obstacle, Sealed, StoredRequest};
-use protocol::internal::{Claim, Command, Outcome, Record, RecordPolicy, ReleaseEvidence, decide};
+use protocol::command::{Grant, Verdict};
+use protocol::decide::{Context, RecordChange};
+use protocol::journal::{JournalClaim, Marker};
+use protocol::lineage::Handover;
+use protocol::next::Operation;
+use protocol::record::{Generation, OnUnknown, Retention, State};
 use protocol::response::{StoredBody, StoredResponse};
-use protocol::{Fence, Fingerprint, HolderId, Millis, ShardPosition, Timestamp, Token};
+use protocol::steps::{Report, Steering};
+use protocol::stored::{Obstacle, Sealed, StoredRequest};
+use protocol::{
+    Claim, Command, Fence, Fingerprint, HolderId, Millis, Outcome, Record, RecordPolicy,
+    ReleaseEvidence, ShardPosition, Timestamp, Token, decide,
+};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use crate::cluster::{RETENTION, declared, name};

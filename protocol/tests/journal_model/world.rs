@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::cause::Cause;
-use protocol::internal::ReleaseEvidence;
-use protocol::internal::command::{Grant, Verdict};
-use protocol::internal::journal::{Expectation, Marker, Progress};
-use protocol::internal::lineage::Handover;
-use protocol::internal::{Command, Outcome, Record};
+use protocol::command::{Grant, Verdict};
+use protocol::journal::{Expectation, Marker, Progress};
 use protocol::lease::FORGET_WAIT;
+use protocol::lineage::Handover;
 use protocol::naming::NameStatus;
 use protocol::response::StoredBody;
-use protocol::{Fence, Millis, StoredResponse, Timestamp};
+use protocol::{
+    Command, Fence, Millis, Outcome, Record, ReleaseEvidence, StoredResponse, Timestamp,
+};
 
 use crate::cluster::{Cluster, DATABASE, RETENTION, declared, name};
 use crate::config::{Config, Event, Rule};

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::internal::reconcile::{Attribution, Hit, SearchedKey};
+use protocol::reconcile::{Attribution, Hit, SearchedKey};
 
 const ALICE: u8 = 0;
 const PAID: u16 = 201;

@@ -2,9 +2,9 @@
 
 use protocol::ShardPosition;
 use protocol::cause::Cause;
-use protocol::internal::command::{Claim, Command, Outcome};
-use protocol::internal::record::{Generation, Record, Retention, State, Tombstone, Watermark};
+use protocol::command::{Claim, Command, Outcome};
 use protocol::lease::{Fence, TOMBSTONE_LIFE};
+use protocol::record::{Generation, Record, Retention, State, Tombstone, Watermark};
 use protocol::time::{Millis, Timestamp};
 
 use super::config::Config;

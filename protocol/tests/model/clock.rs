@@ -1,9 +1,9 @@
 //! Advances model time from one deadline to the next.
 
-use protocol::internal::command::Command;
-use protocol::internal::execution::Event;
-use protocol::internal::record::{Record, State};
+use protocol::command::Command;
+use protocol::execution::Event;
 use protocol::lease::{DRAIN_MARGIN, claim_ttl, send_window};
+use protocol::record::{Record, State};
 use protocol::time::{Millis, Timestamp};
 
 use super::config::Config;

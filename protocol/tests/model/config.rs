@@ -1,6 +1,6 @@
 //! Run configuration: timing, fault budgets and the injected bug.
 
-use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
+use protocol::record::{OnUnknown, RecordPolicy, Retention};
 use protocol::time::Millis;
 
 use super::goal::Goal;

@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 
-use protocol::Fingerprint;
-use protocol::internal::ReleaseEvidence;
-use protocol::internal::command::{Command, CommandOutput, Outcome};
-use protocol::internal::execution::{Action, ClientResponse, Event, Execution, Failure, RecordAt};
+use protocol::command::{Command, CommandOutput, Outcome};
+use protocol::execution::{Action, ClientResponse, Event, Execution, Failure, RecordAt};
 use protocol::lease::{Fence, PAUSE, claim_ttl};
 use protocol::record::State;
 use protocol::time::Millis;
+use protocol::{Fingerprint, ReleaseEvidence};
 
 use super::config::Config;
 use super::gateway::{ClientResult, Connecting, Knowing, Request, Stage};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::StoredResponse;
-use protocol::internal::command::{Command, CommandOutput};
-use protocol::internal::execution::Execution;
+use protocol::command::{Command, CommandOutput};
+use protocol::execution::Execution;
 use protocol::lease::Fence;
 
 use super::config::Config;

@@ -15,18 +15,16 @@
 use std::collections::{BTreeSet, HashSet};
 
 use protocol::cause::Cause;
-use protocol::command::Grant;
-use protocol::internal::RequestDigest;
-use protocol::internal::command::{Batch, Claim, Command, Outcome, Verdict};
-use protocol::internal::lineage::{ATTEMPTS_MAX, AttemptOutcome, Handover};
-use protocol::internal::machine::{Machine, MemoryRecords, RecordStore};
-use protocol::internal::naming::{NameStatus, Qualifier};
-use protocol::internal::record::Record;
-use protocol::record::{OnUnknown, RecordPolicy, Retention};
+use protocol::command::{Batch, Claim, Command, Grant, Outcome, Verdict};
+use protocol::lineage::{ATTEMPTS_MAX, AttemptOutcome, Handover};
+use protocol::machine::{Machine, MemoryRecords, RecordStore};
+use protocol::naming::{NameStatus, Qualifier};
+use protocol::record::{OnUnknown, Record, Retention};
 use protocol::response::StoredBody;
+use protocol::untagged::RecordPolicy;
 use protocol::{
-    Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition, StoredResponse, Timestamp,
-    Token,
+    Fence, Fingerprint, HolderId, Millis, RecordName, RequestDigest, ShardPosition, StoredResponse,
+    Timestamp, Token,
 };
 
 const NOW: Timestamp = Timestamp::from_millis(1000);
@@ -183,7 +181,7 @@ impl World {
             Naming::Draining(_) | Naming::Retired => (1, None),
         };
         let (retention, lease) = (Retention::Forever, Millis::from_secs(5));
-        let mut claim = Claim::from(protocol::Claim {
+        let mut claim = Claim::from(protocol::untagged::Claim {
             name: name(number),
             operation: None,
             holder: HolderId::of(&[], &self.grants.to_be_bytes()),
@@ -243,13 +241,14 @@ impl World {
         let mut lost = unsent.clone();
         lost.calls.insert(call);
         let mut completed = lost.clone();
-        unsent.apply(protocol::Command::Release { name: name.clone(), grant }.into(), None);
+        unsent
+            .apply(protocol::untagged::Command::Release { name: name.clone(), grant }.into(), None);
         if self.bug == Bug::HolderReleaseEndsLineage {
             let before = unsent.record(key.0);
             unsent.records.replace(&name, before.as_ref(), None).unwrap();
         }
         lost.apply(
-            protocol::Command::unknown_because(name.clone(), grant, Cause::Reset).into(),
+            protocol::untagged::Command::unknown_because(name.clone(), grant, Cause::Reset).into(),
             None,
         );
         let response = StoredResponse { status: 201, headers: vec![], body: StoredBody::Omitted };
@@ -262,7 +261,7 @@ impl World {
         let command = Command::Resolve {
             name: name(number),
             fence: self.record(number)?.generation()?.fence,
-            verdict: Verdict::Released(protocol::internal::ReleaseEvidence::Operator),
+            verdict: Verdict::Released(protocol::ReleaseEvidence::Operator),
             by: String::new(),
             reason: String::new(),
             force: true,

@@ -1,7 +1,7 @@
 //! An explicit-state model of one key, a shard, gateways, an operator, a reconciler and a replica.
 //!
-//! The shard runs the production [`decide`](protocol::internal::decide()) and each gateway runs the
-//! production [`Execution`](protocol::internal::execution::Execution). The model only enumerates
+//! The shard runs the production [`decide`](protocol::decide()) and each gateway runs the
+//! production [`Execution`](protocol::execution::Execution). The model only enumerates
 //! events ([`options`]): delayed, duplicated or lost messages, crashes and pauses, upstream
 //! results, operator commands, and elections with clock skew. After each step, a [`witness`]
 //! records the history needed for properties P1 to P7 and reports any violated

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use protocol::internal::ReleaseEvidence;
-use protocol::internal::command::{Command, Verdict};
-use protocol::internal::lineage::Handover;
+use protocol::ReleaseEvidence;
+use protocol::command::{Command, Verdict};
+use protocol::lineage::Handover;
 
 use super::config::Config;
 use super::shard::live;

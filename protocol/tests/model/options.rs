@@ -1,6 +1,6 @@
 //! Enumerates the enabled steps.
 
-use protocol::internal::record::{Record, State};
+use protocol::record::{Record, State};
 
 use super::config::Config;
 use super::gateway::{Knowing, Stage};

@@ -9,19 +9,17 @@
 use std::collections::{BTreeSet, HashSet};
 
 use protocol::annex::QuarantineRule;
-use protocol::internal::command::{Grant, ShardCommand, Verdict};
-use protocol::internal::lineage::Handover;
-use protocol::internal::machine::MemoryRecords;
-use protocol::internal::reconcile::{Finding, Reconciliation, ReleasePolicy};
-use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
-use protocol::internal::{
-    Batch, Claim, Command, Machine, Outcome, Record, RecordStore, ReleaseEvidence, RequestDigest,
-};
+use protocol::command::{Grant, ShardCommand, Verdict};
+use protocol::lineage::Handover;
+use protocol::machine::MemoryRecords;
 use protocol::naming::Qualifier;
+use protocol::reconcile::{Finding, Reconciliation, ReleasePolicy};
+use protocol::record::{OnUnknown, RecordPolicy, Retention};
 use protocol::response::StoredBody;
 use protocol::{
-    Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition, StoredResponse, Timestamp,
-    Token,
+    Batch, Claim, Command, Fence, Fingerprint, HolderId, Machine, Millis, Outcome, Record,
+    RecordName, RecordStore, ReleaseEvidence, RequestDigest, ShardPosition, StoredResponse,
+    Timestamp, Token,
 };
 
 const LEASE: Millis = Millis::from_secs(2);

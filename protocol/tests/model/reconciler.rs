@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use protocol::internal::command::Command;
-use protocol::internal::lineage::Handover;
-use protocol::internal::reconcile::{Finding, Reconciliation, ReleasePolicy};
+use protocol::command::Command;
+use protocol::lineage::Handover;
+use protocol::reconcile::{Finding, Reconciliation, ReleasePolicy};
 use protocol::time::Millis;
 
 use super::config::Config;

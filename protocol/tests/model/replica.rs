@@ -4,8 +4,8 @@
 //! without the log; the model checks the rule that doing so would require.
 
 use protocol::ShardPosition;
-use protocol::internal::command::{Claim, Command, CommandOutput, Outcome};
-use protocol::internal::decide::answer_applied;
+use protocol::command::{Claim, Command, CommandOutput, Outcome};
+use protocol::decide::answer_applied;
 use protocol::record::State;
 
 use super::config::Config;

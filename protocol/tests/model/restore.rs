@@ -1,8 +1,8 @@
 //! Restores a lost cluster from a backup. Old requests can still arrive, and gateways keep the
 //! grants of the lost shard.
 
-use protocol::internal::command::Command;
-use protocol::internal::record::Record;
+use protocol::command::Command;
+use protocol::record::Record;
 use protocol::time::Timestamp;
 
 use super::config::Config;

@@ -1,10 +1,10 @@
 //! The model's shard: production decisions, invariant checks and bug injection.
 
 use protocol::ShardPosition;
-use protocol::internal::command::{Command, CommandOutput, Grant, Outcome, Verdict};
-use protocol::internal::decide::{Context, RecordChange, decide};
-use protocol::internal::record::{Generation, Record, State};
+use protocol::command::{Command, CommandOutput, Grant, Outcome, Verdict};
+use protocol::decide::{Context, RecordChange, decide};
 use protocol::lease::Fence;
+use protocol::record::{Generation, Record, State};
 use protocol::time::Timestamp;
 
 use super::broken;

@@ -1,7 +1,7 @@
 //! Model steps and their effects.
 
-use protocol::internal::command::{Command, CommandOutput};
-use protocol::internal::execution::{Event, Upstream};
+use protocol::command::{Command, CommandOutput};
+use protocol::execution::{Event, Upstream};
 use protocol::record::State;
 
 use super::config::Config;

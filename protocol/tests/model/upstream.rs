@@ -1,7 +1,7 @@
 //! The model's upstream, which executes a request, rejects it or drops the connection.
 
 use protocol::StoredResponse;
-use protocol::internal::execution::{Disposition, Event, Upstream};
+use protocol::execution::{Disposition, Event, Upstream};
 use protocol::lease::Fence;
 
 use super::config::Config;

@@ -15,11 +15,13 @@
 use std::collections::HashSet;
 
 use protocol::command::Grant;
-use protocol::internal::decide::{Context, RecordChange, decide};
-use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
-use protocol::internal::{Claim, Command, Outcome, Record, RequestDigest};
+use protocol::decide::{Context, RecordChange, decide};
 use protocol::lease::claim_ttl;
-use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition, Timestamp, Token};
+use protocol::record::{OnUnknown, RecordPolicy, Retention};
+use protocol::{
+    Claim, Command, Fence, Fingerprint, HolderId, Millis, Outcome, Record, RecordName,
+    RequestDigest, ShardPosition, Timestamp, Token,
+};
 
 const LEASE: Millis = Millis::from_secs(5);
 /// One tick outlasts a claim's TTL, and two outlast its lease.

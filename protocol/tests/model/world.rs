@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use protocol::internal::command::{Claim, Command};
-use protocol::internal::reconcile::Reconciliation;
-use protocol::internal::record::Record;
+use protocol::command::{Claim, Command};
 use protocol::lease::{Fence, HolderId, Token};
+use protocol::reconcile::Reconciliation;
+use protocol::record::Record;
 use protocol::response::{StoredBody, StoredResponse};
 use protocol::scope::RecordName;
 use protocol::time::{Millis, Timestamp};

@@ -1,13 +1,15 @@
 //! A gateway's attempt: look up the former names, claim or import, and report the outcome.
 
 use protocol::cause::Cause;
-use protocol::internal::command::{Grant, Import};
-use protocol::internal::decide::{RecordStatus, answer_applied, standing};
-use protocol::internal::record::{OnUnknown, Retention, State};
-use protocol::internal::{Claim, Command, Outcome, RecordPolicy, ReleaseEvidence};
+use protocol::command::{Grant, Import};
+use protocol::decide::{RecordStatus, answer_applied, standing};
 use protocol::naming::{NameStatus, Qualifier};
+use protocol::record::{OnUnknown, Retention, State};
 use protocol::response::StoredBody;
-use protocol::{Fence, Fingerprint, HolderId, Millis, ShardPosition, StoredResponse, Token};
+use protocol::{
+    Claim, Command, Fence, Fingerprint, HolderId, Millis, Outcome, RecordPolicy, ReleaseEvidence,
+    ShardPosition, StoredResponse, Token,
+};
 
 use super::config::{Config, Goal, Name, Variant};
 use super::shard::{INDEX, Origin, Shard, record_name};

@@ -1,8 +1,7 @@
 //! The invariants. They use who started each generation, and never a boundary or a lookup.
 
-use protocol::Fence;
-use protocol::internal::Outcome;
-use protocol::internal::decide::{RecordStatus, standing};
+use protocol::decide::{RecordStatus, standing};
+use protocol::{Fence, Outcome};
 
 use super::config::{Config, Goal, Name};
 use super::shard::{Entry, Shard};

@@ -1,10 +1,10 @@
 //! An explicit-state model of changing the naming under traffic: one key, up to two callers,
 //! several shards, and a sequence of policies.
 //!
-//! The shards run the production [`Machine`](protocol::internal::Machine) with its
+//! The shards run the production [`Machine`](protocol::Machine) with its
 //! [qualifiers](protocol::naming::Qualifier), and replicas use the production
 //! [`NameStatus`](protocol::naming::NameStatus) and
-//! [`answer_applied`](protocol::internal::decide::answer_applied). The [`gateway`], the
+//! [`answer_applied`](protocol::decide::answer_applied). The [`gateway`], the
 //! [`coordinator`] and [`restore`] are specifications of code outside this crate.
 //!
 //! Callers retry without limit. A run is bounded by its number of grants, and the

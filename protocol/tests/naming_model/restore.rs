@@ -2,8 +2,8 @@
 
 use std::mem::take;
 
+use protocol::Command;
 use protocol::command::ShardCommand;
-use protocol::internal::Command;
 
 use super::config::{Config, INITIAL_POLICY, Variant};
 use super::shard::{Entry, Shard, record_name};

@@ -5,10 +5,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use protocol::command::ShardCommand;
-use protocol::internal::record::Generation;
-use protocol::internal::{Batch, Command, Machine, Outcome, Record, RecordStore};
 use protocol::naming::{NameStatus, Qualifier};
-use protocol::{Fence, RecordName, Timestamp};
+use protocol::record::Generation;
+use protocol::{
+    Batch, Command, Fence, Machine, Outcome, Record, RecordName, RecordStore, Timestamp,
+};
 
 use super::config::Name;
 

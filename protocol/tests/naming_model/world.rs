@@ -1,13 +1,11 @@
 //! The state of the model, and the events that involve no gateway or coordinator.
 
-use protocol::internal::Command;
-use protocol::internal::ReleaseEvidence;
-use protocol::internal::command::Verdict;
-use protocol::internal::decide::{RecordStatus, standing};
-use protocol::internal::lineage::Handover;
-use protocol::internal::record::{Record, Retention};
+use protocol::command::Verdict;
+use protocol::decide::{RecordStatus, standing};
+use protocol::lineage::Handover;
 use protocol::naming::Qualifier;
-use protocol::{Fence, Millis, Timestamp};
+use protocol::record::{Record, Retention};
+use protocol::{Command, Fence, Millis, ReleaseEvidence, Timestamp};
 
 use super::config::{Config, Goal, Name};
 use super::coordinator::{Coordinator, CoordinatorStep};

@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 
 use protocol::cause::Cause;
-use protocol::internal::command::{Claim, Grant, Verdict};
-use protocol::internal::lineage::Handover;
-use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
-use protocol::internal::{Batch, Command, CommandOutput, Outcome, ReleaseEvidence};
+use protocol::command::{Claim, Grant, Verdict};
+use protocol::lineage::Handover;
+use protocol::record::{OnUnknown, RecordPolicy, Retention};
 use protocol::response::{StoredBody, StoredResponse};
-use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition, Timestamp, Token};
+use protocol::{
+    Batch, Command, CommandOutput, Fence, Fingerprint, HolderId, Millis, Outcome, RecordName,
+    ReleaseEvidence, ShardPosition, Timestamp, Token,
+};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};

@@ -1,7 +1,7 @@
 //! The state of one key in the reference model.
 
 use protocol::command::Grant;
-use protocol::internal::record::{OnUnknown, Record, RecordPolicy, Retention, State};
+use protocol::record::{OnUnknown, Record, RecordPolicy, Retention, State};
 use protocol::{Fence, Fingerprint, HolderId, StoredResponse, Token};
 
 /// The expiry time of something that never expires.

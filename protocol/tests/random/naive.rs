@@ -3,9 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use protocol::internal::command::{Claim, Grant, Replay, Verdict};
-use protocol::internal::{Batch, Command, Outcome};
-use protocol::{Fence, RecordName, StoredResponse};
+use protocol::command::{Claim, Grant, Replay, Verdict};
+use protocol::{Batch, Command, Fence, Outcome, RecordName, StoredResponse};
 
 use super::key::{Held, Key, NEVER};
 

@@ -1,7 +1,7 @@
 //! Renders outcomes and records as text.
 
-use protocol::internal::command::{Grant, Outcome, Replay};
-use protocol::internal::record::{Generation, Record, Resolution, State, Tombstone};
+use protocol::command::{Grant, Outcome, Replay};
+use protocol::record::{Generation, Record, Resolution, State, Tombstone};
 use protocol::response::StoredBody;
 use protocol::{HolderId, RecordName, StoredResponse, Timestamp};
 

@@ -18,14 +18,13 @@
 use std::collections::BTreeMap;
 
 use protocol::cause::Cause;
-use protocol::internal::command::{Claim, Grant, Import, Verdict};
-use protocol::internal::lineage::Handover;
-use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
-use protocol::internal::{Command, ReleaseEvidence, RequestDigest};
+use protocol::command::{Claim, Grant, Import, Verdict};
+use protocol::lineage::Handover;
+use protocol::record::{OnUnknown, RecordPolicy, Retention};
 use protocol::response::{StoredBody, StoredResponse};
 use protocol::{
-    Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition, StoredResponse as Response,
-    Timestamp, Token,
+    Command, Fence, Fingerprint, HolderId, Millis, RecordName, ReleaseEvidence, RequestDigest,
+    ShardPosition, StoredResponse as Response, Timestamp, Token,
 };
 
 /// The parser state of a script.

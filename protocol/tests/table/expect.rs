@@ -1,12 +1,11 @@
 //! Maps the keywords in `rows.txt` to expected outcomes and records.
 
-use protocol::internal::Command;
-use protocol::internal::command::{Grant, Outcome, Replay};
-use protocol::internal::record::{
+use protocol::command::{Grant, Outcome, Replay};
+use protocol::record::{
     Generation, Record, Resolution, Retention, Revision, State, Tombstone, Watermark,
 };
 use protocol::response::StoredResponse;
-use protocol::{Millis, Timestamp, Token};
+use protocol::{Command, Millis, Timestamp, Token};
 
 use super::fixture::{self, DECIDED_AT, INDEX, LEASE, MAX_EXECUTION, NOW, at, fence};
 

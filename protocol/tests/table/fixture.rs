@@ -3,16 +3,18 @@
 //! Constants are duplicated here so that the tests catch an incorrect value in the crate.
 
 use protocol::cause::Cause;
+use protocol::command::{Claim, Command, Grant, Verdict};
 use protocol::decide::Context;
-use protocol::internal::ReleaseEvidence;
-use protocol::internal::command::{Claim, Command, Grant, Verdict};
-use protocol::internal::lineage::Handover;
-use protocol::internal::record::{
+use protocol::lineage::Handover;
+use protocol::record::{
     Generation, OnUnknown, Record, RecordPolicy, Resolution, Retention, Revision, State, Tombstone,
     Watermark,
 };
 use protocol::response::{StoredBody, StoredResponse};
-use protocol::{Fence, Fingerprint, HolderId, Millis, RecordName, ShardPosition, Timestamp, Token};
+use protocol::{
+    Fence, Fingerprint, HolderId, Millis, RecordName, ReleaseEvidence, ShardPosition, Timestamp,
+    Token,
+};
 
 use super::kinds::pick;
 use super::rules::Facts;

@@ -9,14 +9,13 @@ use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
+use cluster::Acceptance;
 use cluster::features::RELEASE_0_6;
-use cluster::internal::{Acceptance, RecordClient};
 use futures_util::{StreamExt, stream};
 use protocol::cause::Cause;
-use protocol::internal::journal::{Replacement, is_database_id};
-use protocol::internal::steps::Steering;
-use protocol::internal::{Command, Outcome, Record};
-use protocol::{Fence, RecordName};
+use protocol::journal::{Replacement, is_database_id};
+use protocol::steps::Steering;
+use protocol::{Command, Fence, Outcome, Record, RecordName};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
@@ -277,7 +276,7 @@ impl AcceptDatabaseBody {
                 database,
                 replaces: Replacement { former, at: api.backend.time() },
             };
-            let client = RecordClient(api.backend.client().ok_or_else(not_stored)?);
+            let client = api.backend.client().ok_or_else(not_stored)?;
             let stored =
                 client.accept_database(acceptance, Instant::now() + SUBMIT_TIMEOUT).await?;
             stored.map_err(|_| not_stored())?;

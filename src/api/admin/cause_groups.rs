@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use protocol::internal::next::Actor;
+use protocol::next::Actor;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

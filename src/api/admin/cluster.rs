@@ -6,13 +6,11 @@ use std::time::{Duration, Instant};
 use axum::extract::{Request, State};
 use axum::response::Response;
 use cluster::features::{FeatureStatus, SUPPORTED};
-use cluster::internal::{
-    duplicates, ephemeral_storage, has_former_leader, node_fault, unverified_copies,
-};
 use cluster::meta::{MemberState, Zones};
 use cluster::{
     Addresses, Client, ClusterTime, MemberStatus, NetworkStatus, NodeId, NodeStatus, ShardId,
-    ShardStatus, SubmitError, TransferError,
+    ShardStatus, SubmitError, TransferError, duplicates, ephemeral_storage, has_former_leader,
+    node_fault, unverified_copies,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

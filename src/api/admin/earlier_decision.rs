@@ -2,9 +2,8 @@
 
 use std::time::Instant;
 
-use protocol::internal::Record;
-use protocol::internal::decide::{RecordStatus, standing};
-use protocol::{Fence, RecordName, Timestamp};
+use protocol::decide::{RecordStatus, standing};
+use protocol::{Fence, Record, RecordName, Timestamp};
 
 use crate::api::record_view::time;
 use crate::service::backend::Store;

@@ -7,13 +7,11 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use cluster::ScanCursor;
-use cluster::internal::request_wipe;
+use cluster::{ScanCursor, request_wipe};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use protocol::RecordName;
-use protocol::internal::record::{self, Revision};
-use protocol::internal::{Command, Outcome, Record};
+use protocol::record::{self, Revision};
 use protocol::response::StoredBody;
+use protocol::{Command, Outcome, Record, RecordName};
 use serde::{Deserialize, Serialize};
 
 use super::{Call, reason_of};

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use cluster::internal::wipe_progress;
+use cluster::wipe_progress;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use protocol::Fence;
-use protocol::internal::{Command, Outcome};
+use protocol::{Command, Fence, Outcome};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -3,11 +3,9 @@
 //! Such a gateway may be cut off with the API's response in its hands. An operator who released the
 //! key now would let the request run twice.
 
-use cluster::Client;
-use cluster::internal::received_reports;
+use cluster::{Client, received_reports};
 use protocol::cause::Cause;
-use protocol::internal::Record;
-use protocol::{RecordName, Timestamp};
+use protocol::{Record, RecordName, Timestamp};
 
 use super::stats::is_current;
 use crate::service::details::{Details, Place};

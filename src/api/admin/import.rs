@@ -7,12 +7,11 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use protocol::command::Import;
 use protocol::fingerprint::OutlineKey;
-use protocol::internal::command::Import;
-use protocol::internal::{Command, Outcome};
 use protocol::naming::Qualifier;
 use protocol::response::StoredBody;
-use protocol::{Fingerprint, Millis, Timestamp, Token};
+use protocol::{Command, Fingerprint, Millis, Outcome, Timestamp, Token};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;

@@ -2,9 +2,8 @@
 
 use std::time::Instant;
 
-use protocol::ShardPosition;
-use protocol::internal::next::{Actor, Next, after_command};
-use protocol::internal::{Command, Record};
+use protocol::next::{Actor, Next, after_command};
+use protocol::{Command, Record, ShardPosition};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -1,13 +1,12 @@
 //! Shows how far a request with a journal has come. Only admins see this.
 
 use protocol::Timestamp;
-use protocol::internal::decide::steerable;
-use protocol::internal::journal::Stop;
-use protocol::internal::next::Next;
-use protocol::internal::record::Generation;
-use protocol::internal::record::Record;
-use protocol::internal::steps::{DecisionStatus, Steering, Step, StepVerdict};
-use protocol::internal::stored::Obstacle;
+use protocol::decide::steerable;
+use protocol::journal::Stop;
+use protocol::next::Next;
+use protocol::record::{Generation, Record};
+use protocol::steps::{DecisionStatus, Steering, Step, StepVerdict};
+use protocol::stored::Obstacle;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -3,8 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Instant;
 
-use protocol::RecordName;
-use protocol::internal::Record;
+use protocol::{Record, RecordName};
 
 use super::record_filter::{LIST_MAX, ListQuery};
 use crate::api::claims::SUBMIT_TIMEOUT;

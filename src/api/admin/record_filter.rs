@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use protocol::Timestamp;
 use protocol::cause::Cause;
-use protocol::internal::next::{Actor, Reason};
-use protocol::internal::record::{Record, State};
+use protocol::next::{Actor, Reason};
+use protocol::record::{Record, State};
 use serde::Deserialize;
 
 use super::next::NextView;

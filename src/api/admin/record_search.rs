@@ -14,11 +14,10 @@ mod cursor;
 
 use std::time::{Duration, Instant};
 
+use cluster::SearchPage;
 use cluster::failpoint::is_armed;
 use cluster::features::RELEASE_0_9_OPERATIONS;
-use cluster::internal::SearchPage;
-use protocol::internal::Record;
-use protocol::{IdempotencyKey, RecordName, Scope, Timestamp};
+use protocol::{IdempotencyKey, Record, RecordName, Scope, Timestamp};
 
 use self::cursor::{Cursor, EARLY_MAX, Stage};
 use super::record_filter::{LIST_MAX, ListQuery};

@@ -9,14 +9,13 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use cluster::IndeterminateRecord;
 use cluster::features::RELEASE_0_6;
-use cluster::internal::IndeterminateRecord;
 use futures_util::future::try_join_all;
 use protocol::cause::Cause;
-use protocol::internal::Record;
-use protocol::internal::decide::{RecordStatus, standing};
+use protocol::decide::{RecordStatus, standing};
 use protocol::record::State as RecordState;
-use protocol::{Millis, RecordName, Timestamp};
+use protocol::{Millis, Record, RecordName, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

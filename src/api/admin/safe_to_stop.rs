@@ -64,7 +64,6 @@ pub(in crate::api) async fn safe_to_stop(
         return Err(Problem::new(Code::NotFound, format!("node {node} is not a cluster member")));
     }
     let risks = api.backend.quorum_risks(node).await;
-    let risks = risks.ok_or_else(|| Problem::unavailable("the backend cannot check quorums"))?;
     let at_risk = Vec::from_iter(risks.into_iter().map(|risk| GroupAtRisk {
         group: if risk.shard.is_some() { "shard" } else { "metadata" },
         shard: risk.shard.map(|shard| shard.0),

@@ -3,9 +3,8 @@
 //! A completion goes to the key's first sender, whoever that is, so it stores only the status. An
 //! import names the lost request and its caller, and so may store the whole response.
 
-use protocol::RecordName;
-use protocol::internal::Record;
 use protocol::response::{StoredBody, StoredResponse};
+use protocol::{Record, RecordName};
 
 use super::Call;
 use crate::config::Policy;
@@ -45,7 +44,7 @@ pub(super) async fn find_unproven(
     name: &RecordName,
 ) -> Result<bool, Problem> {
     let is_restored = backend.with_quarantine(|_, _| ()).is_some();
-    if !is_restored && !backend.hides_quarantine() {
+    if !is_restored {
         return Ok(false);
     }
     let record = backend.read(name, call.deadline).await?.record;

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use protocol::RecordName;
-use protocol::internal::Record;
+use protocol::{Record, RecordName};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -3,8 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::internal::{Pressure, StorageReport, TenantUse, storage_reports};
-use cluster::{Client, NodeId};
+use cluster::{Client, NodeId, Pressure, StorageReport, TenantUse, storage_reports};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -21,7 +21,6 @@ mod access;
 mod import;
 mod metadata;
 mod records;
-mod released_traits;
 
 struct Served {
     backend: MemoryBackend,
@@ -63,7 +62,7 @@ fn serve_under(policy: &str, backend: MemoryBackend) -> Served {
     let (policy, _) = Policy::parse(Path::new("policy.toml"), policy).unwrap();
     let metrics = PrometheusBuilder::new().build_recorder().handle();
     let memory = BodyMemory::new(BodyMemory::DEFAULT);
-    let router = crate::api::next_router(
+    let router = crate::api::router(
         &mut Default::default(),
         backend.store(),
         Arc::new(policy),

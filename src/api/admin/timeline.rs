@@ -1,8 +1,8 @@
 //! Shows a record's attempts.
 
 use protocol::cause::Cause;
-use protocol::internal::lineage::{Attempt, AttemptOutcome};
-use protocol::internal::record::Record;
+use protocol::lineage::{Attempt, AttemptOutcome};
+use protocol::record::Record;
 use protocol::{RecordName, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

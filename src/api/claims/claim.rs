@@ -7,10 +7,9 @@ use std::time::Instant;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use protocol::internal::Outcome;
-use protocol::internal::record::{OnUnknown, RecordPolicy, Retention};
 use protocol::lease::LEASE_MIN;
-use protocol::{Millis, Timestamp};
+use protocol::record::{OnUnknown, RecordPolicy, Retention};
+use protocol::{Millis, Outcome, Timestamp};
 
 use super::body::{ClaimBody, duration};
 use super::outcome::{GrantResponse, ReplayBody};

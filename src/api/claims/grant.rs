@@ -6,15 +6,14 @@ use std::time::Instant;
 use axum::response::Response;
 use cluster::SubmitError;
 use http::header::CONTENT_LOCATION;
-use protocol::RecordName;
 use protocol::cause::Cause;
 use protocol::command::Grant;
-use protocol::internal::journal::{Miss, Progress};
-use protocol::internal::steps::Report;
-use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
+use protocol::journal::{Miss, Progress};
 use protocol::naming::Qualifier;
 use protocol::record::REVISIONS_MAX;
 use protocol::response::StoredResponse;
+use protocol::steps::Report;
+use protocol::{Command, CommandOutput, Outcome, RecordName, ReleaseEvidence};
 
 use super::body::{CompleteBody, GrantBody, RenewBody, ResponseBody, ReviseBody, grant};
 use super::claim::{lease, remaining_lease};

@@ -4,11 +4,10 @@ use std::time::Instant;
 
 use http::HeaderMap;
 use protocol::command::Grant;
-use protocol::internal::Record;
-use protocol::internal::journal::{
+use protocol::journal::{
     Expectation, Journal, Marker, has_flag, is_database_id, is_marker, parameter, word,
 };
-use protocol::{RecordName, StoredResponse};
+use protocol::{Record, RecordName, StoredResponse};
 use serde::{Deserialize, Serialize};
 
 use crate::gateway::grant_proof::GRANT;

@@ -12,11 +12,10 @@ use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, StatusCode};
 use protocol::cause::Cause;
 use protocol::command::Grant;
-use protocol::internal::journal::{Marker, Miss, Progress};
-use protocol::internal::record::Generation;
-use protocol::internal::steps::Report;
-use protocol::internal::{Command, CommandOutput, Outcome, ReleaseEvidence};
-use protocol::{Millis, RecordName, Timestamp};
+use protocol::journal::{Marker, Miss, Progress};
+use protocol::record::Generation;
+use protocol::steps::Report;
+use protocol::{Command, CommandOutput, Millis, Outcome, RecordName, ReleaseEvidence, Timestamp};
 
 use super::claim::{check_attempt, lease, remaining_lease};
 use super::journal::Relay;

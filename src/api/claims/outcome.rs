@@ -3,8 +3,7 @@
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 use protocol::command::{Grant, Replay};
-use protocol::internal::{CommandOutput, Outcome};
-use protocol::{Fence, Millis, Timestamp, Token};
+use protocol::{CommandOutput, Fence, Millis, Outcome, Timestamp, Token};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -112,7 +112,7 @@ fn serve_policy(text: &str) -> Served {
     let (policy, _) = Policy::parse(Path::new("policy.toml"), text).unwrap();
     let metrics = PrometheusBuilder::new().build_recorder().handle();
     let memory = BodyMemory::new(BodyMemory::DEFAULT);
-    let router = crate::api::next_router(
+    let router = crate::api::router(
         &mut Default::default(),
         backend.store(),
         Arc::new(policy),

@@ -215,17 +215,8 @@ async fn each_role_keeps_the_tenants_of_its_own_groups() {
     }
 }
 
-#[test]
-fn public_authentication_refuses_a_limited_token() {
-    let limited = static_admin("a", "role = 'operator'\ntenants = ['a']");
-    let admins = admins(&(limited + &static_admin("ops", "role = 'operator'")));
-    assert_eq!(admins.authenticate(&headers("ops"), Role::Operator).unwrap().name, "ops");
-    let refusal = admins.authenticate(&headers("a"), Role::Viewer).unwrap_err();
-    assert_eq!(refusal.code(), Code::Forbidden);
-}
-
-#[test]
-fn unsafe_or_incomplete_settings_are_rejected() {
+#[tokio::test]
+async fn unsafe_or_incomplete_settings_are_rejected() {
     let sso = "[sso]\nissuer = 'https://id.test/a'\nclient_id = 'console'\n";
     let jwt = "[auth.jwt]\nissuer = 'https://id.test/{tenantid}'\naudience = 'console'\n\
                jwks_url = 'https://id.test/keys'\ntenant_claim = 'tid'\n";
@@ -244,8 +235,8 @@ fn unsafe_or_incomplete_settings_are_rejected() {
         let error = Policy::parse(Path::new("policy.toml"), &text).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
-    // Released policies may have such a name.
-    assert!(admins(&reserved).authenticate(&headers("sso:ann"), Role::Viewer).is_ok());
+    // Stored policies may have such a name.
+    assert!(admins(&reserved).identify(&headers("sso:ann"), now()).await.is_ok());
 }
 
 #[test]

@@ -8,8 +8,7 @@ use clap::Args;
 use cluster::backup::{Backup, BackupError, Coverage, Fill, ShardCoverage};
 use cluster::meta::PolicyDocument;
 use cluster::{ShardId, SystemClock};
-use protocol::RecordName;
-use protocol::internal::Record;
+use protocol::{Record, RecordName};
 use serde_json::{Value, json};
 
 use super::location::{Opened, Target};

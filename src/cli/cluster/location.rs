@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cluster::backup::Backup;
-use cluster::internal::download_with_progress;
+use cluster::download_with_progress;
 use tempfile::TempDir;
 
 use crate::cli::data_dir::has_node;

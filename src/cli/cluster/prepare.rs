@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, chown, lchown};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use cluster::internal::prepare_directory;
+use cluster::prepare_directory;
 use rustix::process::geteuid;
 
 use super::backups::load;

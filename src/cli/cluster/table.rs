@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytesize::ByteSize;
-use cluster::internal::EphemeralStorage;
+use cluster::EphemeralStorage;
 
 use crate::api::responses::{
     BackupView, CertificateView, ClusterView, FeatureVersionView, NodeView, QuarantineView,

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use protocol::internal::next::Actor;
+use protocol::next::Actor;
 use serde_json::Map;
 
 use crate::api::responses::{CauseGroup, ClusterView, StepGroups};

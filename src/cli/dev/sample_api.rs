@@ -31,7 +31,7 @@ const ITEM_BYTES_MAX: usize = 200;
 
 /// A running sample API. It stops when this is dropped.
 #[derive(Debug)]
-pub struct SampleApi {
+pub(crate) struct SampleApi {
     address: SocketAddr,
     server: JoinHandle<()>,
 }
@@ -42,7 +42,7 @@ impl SampleApi {
     /// # Errors
     ///
     /// Fails if the socket cannot be bound.
-    pub async fn start() -> io::Result<Self> {
+    pub(crate) async fn start() -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let server = tokio::spawn(async move {
@@ -54,7 +54,7 @@ impl SampleApi {
     }
 
     /// The listen address.
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 }

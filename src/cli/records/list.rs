@@ -3,7 +3,7 @@
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use protocol::cause::Cause;
-use protocol::internal::next::Actor;
+use protocol::next::Actor;
 use serde_json::{Map, Value, json};
 
 use super::read::OTHERS_MAY_MATCH;

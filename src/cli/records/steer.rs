@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use clap::{ArgGroup, Args};
 use futures_util::future::join_all;
-use protocol::internal::steps::StepVerdict;
+use protocol::steps::StepVerdict;
 use serde::Serialize;
 use serde_json::json;
 

@@ -2,11 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use protocol::RecordName;
-use protocol::internal::command::Verdict as Resolution;
-use protocol::internal::reconcile::Finding;
-use protocol::internal::record::{Generation, State};
-use protocol::internal::{Command, ReleaseEvidence};
+use protocol::command::Verdict as Resolution;
+use protocol::reconcile::Finding;
+use protocol::record::{Generation, State};
+use protocol::{Command, RecordName, ReleaseEvidence};
 use tokio::time::sleep;
 
 use super::advice;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Uri};
-use protocol::internal::journal::{PREFIX, parameter};
+use protocol::journal::{PREFIX, parameter};
 use tokio::sync::mpsc;
 
 use super::counts::Accepted;

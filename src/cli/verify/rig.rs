@@ -5,11 +5,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{Request, Response};
-use protocol::RecordName;
 use protocol::cause::Cause;
-use protocol::internal::Command;
-use protocol::internal::command::Grant;
-use protocol::internal::record::Generation;
+use protocol::command::Grant;
+use protocol::record::Generation;
+use protocol::{Command, RecordName};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::header::{LOCATION, SET_COOKIE};
 use http::{HeaderMap, Request, Response, StatusCode};
-use protocol::internal::journal::{has_flag, parameter, word};
+use protocol::journal::{has_flag, parameter, word};
 use serde::Deserialize;
 
 use super::calls::{Call, Target};

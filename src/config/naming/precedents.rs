@@ -14,8 +14,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
-use protocol::internal::record::Retention;
 use protocol::lease::DRAIN_MARGIN;
+use protocol::record::Retention;
 use protocol::{Millis, Timestamp};
 
 use super::{Ancestry, PolicyChange};

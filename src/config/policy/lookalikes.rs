@@ -5,7 +5,7 @@
 //! cannot share records. The request keeps its own, and takes on the other operation's precautions.
 
 use http::{HeaderMap, Method};
-use protocol::internal::RecordPolicy;
+use protocol::RecordPolicy;
 
 use crate::config::route::RequestPath;
 use crate::config::{Isolate, OperationSettings, Policy, Route, RouteMatch};

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use protocol::internal::reconcile::{Attribution, Hit, SearchedKey};
+use protocol::reconcile::{Attribution, Hit, SearchedKey};
 
 use super::identity::{LookupRule, tenants_with_strangers, twins};
 use crate::config::syntax::section::Section;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use http::HeaderName;
 use protocol::Scope;
-use protocol::internal::reconcile::{Attribution, SearchedKey};
+use protocol::reconcile::{Attribution, SearchedKey};
 use thiserror::Error;
 
 use super::{Placeholder, Reconcile};

@@ -39,7 +39,7 @@ fn resume_warns_of_credentials_that_can_change() {
 fn takeover_with_money_accepts_a_provider_that_keeps_keys_for_a_day() {
     let lines = "money = true\non_unknown = 'takeover'\ndownstream = [{ idempotent = true }]";
     let policy = policy(&operation(lines)).unwrap();
-    let terms = policy.matching(&Method::POST, "/v1/x").operation.terms();
+    let terms = policy.matching(&Method::POST, "/v1/x").operation.record_policy();
     let last = terms.takeover_until(protocol::Timestamp::ZERO, Millis::from_secs(10)).unwrap();
     assert_eq!(last.as_millis(), (86_400 - 70) * 1000);
 }

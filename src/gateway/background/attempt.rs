@@ -4,12 +4,11 @@
 use std::time::{Duration, Instant};
 
 use cluster::SubmitError;
-use protocol::Millis;
-use protocol::internal::background::{Candidate, Conclusion};
-use protocol::internal::next::Hold;
-use protocol::internal::record::Generation;
-use protocol::internal::stored::Obstacle;
-use protocol::internal::{Command, Record};
+use protocol::background::{Candidate, Conclusion};
+use protocol::next::Hold;
+use protocol::record::Generation;
+use protocol::stored::Obstacle;
+use protocol::{Command, Millis, Record};
 use tokio::sync::oneshot;
 use tracing::Instrument;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use cluster::ShardId;
 use futures_util::future::join_all;
 use metrics::gauge;
-use protocol::internal::background::Candidate;
+use protocol::background::Candidate;
 use protocol::{RecordName, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;

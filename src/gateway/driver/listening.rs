@@ -2,8 +2,8 @@
 
 use cluster::features::LATE_RESPONSES;
 use protocol::Millis;
-use protocol::internal::execution::resend::{Input, Resender};
-use protocol::internal::execution::{Event, Upstream};
+use protocol::execution::resend::{Input, Resender};
+use protocol::execution::{Event, Upstream};
 
 use super::{Driver, Job};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use protocol::internal::execution::ClientResponse;
-use protocol::internal::next::{Operation, next};
+use protocol::execution::ClientResponse;
+use protocol::next::{Operation, next};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 

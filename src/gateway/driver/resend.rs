@@ -6,12 +6,11 @@ use chrono::DateTime;
 use cluster::features::RELEASE_0_5;
 use http::HeaderMap;
 use http::header::{DATE, RETRY_AFTER};
-use protocol::internal::Command;
-use protocol::internal::execution::resend::{Input, Output, Resender, Schedule};
-use protocol::internal::execution::{ClientResponse, Disposition, Event, Upstream};
-use protocol::internal::journal::{Database, Journal, Miss, Progress, origin_of};
-use protocol::internal::next::is_left_to_cluster;
-use protocol::{HolderId, Millis, Timestamp, Token};
+use protocol::execution::resend::{Input, Output, Resender, Schedule};
+use protocol::execution::{ClientResponse, Disposition, Event, Upstream};
+use protocol::journal::{Database, Journal, Miss, Progress, origin_of};
+use protocol::next::is_left_to_cluster;
+use protocol::{Command, HolderId, Millis, Timestamp, Token};
 use tokio::time::{Instant, sleep};
 
 use super::submission::SUBMIT_WAIT;

@@ -2,11 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use cluster::internal::{COMPLETION_TIMEOUT, ClaimError, ClaimOptions};
-use cluster::{Certainty, SubmitError};
-use protocol::internal::Command;
-use protocol::internal::execution::{Event, Failure, RecordAt};
-use protocol::{Millis, RecordName};
+use cluster::{COMPLETION_TIMEOUT, Certainty, ClaimError, ClaimOptions, SubmitError};
+use protocol::execution::{Event, Failure, RecordAt};
+use protocol::{Command, Millis, RecordName};
 use tokio::time::timeout;
 use tracing::Instrument;
 

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt;
 use protocol::fingerprint::OutlineKey;
-use protocol::internal::record::{Record, State};
 use protocol::policy::ResponseSource;
+use protocol::record::{Record, State};
 use protocol::{Fingerprint, HolderId, IdempotencyKey, Scope, Token};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
@@ -20,7 +20,6 @@ use crate::gateway::tests::operation;
 use crate::gateway::tests::stub::{Step, Stub, TIMEOUT};
 use crate::protocols::effect::EffectRules;
 use crate::service::backend::tests::{Fault, Kind, MemoryBackend};
-use crate::service::backend::{ClaimStore, Clock};
 use crate::service::claim_input::ClaimContent;
 
 mod faults;

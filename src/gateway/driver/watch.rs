@@ -1,6 +1,6 @@
 //! Shows an [`Advisor`] how the API answers the attempts of one request.
 
-use protocol::internal::Claim;
+use protocol::Claim;
 use protocol::policy::Effect;
 use protocol::response::BodySummary;
 use tokio::sync::oneshot;

@@ -1,9 +1,9 @@
 //! Shadow mode verdicts and their metric.
 
 use http::request::Parts;
-use protocol::internal::{CommandOutput, Outcome};
 use protocol::policy::is_never_stored;
 use protocol::response::StoredBody;
+use protocol::{CommandOutput, Outcome};
 
 use crate::config::{Mode, Policy, ReplayMode, RouteMatch};
 use crate::gateway::metrics;

@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use protocol::internal::record::State;
-use protocol::internal::steps::Steering;
-use protocol::internal::stored::Obstacle;
-use protocol::internal::{Command, Record};
+use protocol::record::State;
+use protocol::steps::Steering;
+use protocol::stored::Obstacle;
+use protocol::{Command, Record};
 use tokio::sync::{Notify, watch};
 
 use super::client::Served;
@@ -15,9 +15,8 @@ use super::policy;
 use super::stub::{Step, Stub};
 use crate::auth::tenant::Tenants;
 use crate::config::encryption::EncryptionSettings;
-use crate::gateway::{Gateway, background};
+use crate::gateway::background;
 use crate::net::shutdown;
-use crate::service::backend::tests::Double;
 use crate::service::backend::tests::MemoryBackend;
 use crate::service::encryption::Encryption;
 
@@ -77,9 +76,8 @@ async fn run_background(served: &Served, operations: &str, wanted: impl Fn(&Reco
     steer(&served.backend, Steering::Resume);
 
     let policy = Arc::new(policy(operations));
-    let shared = served.gateway.under(Arc::clone(&policy), Tenants::new(&policy)).shared;
-    let (_sender, active) =
-        watch::channel(Some((Gateway { shared, backend: Default::default() }, 1)));
+    let gateway = served.gateway.under(Arc::clone(&policy), Tenants::new(&policy));
+    let (_sender, active) = watch::channel(Some((gateway, 1)));
     let (_stopper, stop) = shutdown::channel();
     tokio::spawn(background::run(active, stop));
     served.backend.until_record(wanted).await;

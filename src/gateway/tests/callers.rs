@@ -10,7 +10,6 @@ use super::client::{Got, Served};
 use super::stub::{Step, Stub};
 use crate::auth::tenant::issuer::{AUDIENCE, ISSUER, Key, claims, jwks, with};
 use crate::auth::tenant::{Tenants, Use};
-use crate::service::backend::Clock;
 
 pub(super) const ALICE: &str = "authorization: Token alice";
 const BOB: &str = "authorization: Token bob";

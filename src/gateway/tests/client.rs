@@ -8,14 +8,18 @@ use bytesize::ByteSize;
 use protocol::policy::ResponseSource;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::stub::{Stub, TIMEOUT};
 use super::{API_KEY, policy};
 use crate::admission::BodyMemory;
+use crate::admission::{EXECUTIONS_MIN, ExecutionSlots};
 use crate::auth::tenant::Tenants;
+use crate::config::process::upstream::GatewayOptions;
 use crate::config::{GatewaySettings, Policy};
 use crate::gateway::Gateway;
+use crate::gateway::Upstreams;
 use crate::net::listener;
 use crate::net::shutdown::{self, Stopper};
 use crate::net::tls::ClientTls;
@@ -25,7 +29,7 @@ use crate::service::backend::tests::MemoryBackend;
 pub(super) struct Served {
     pub(super) address: SocketAddr,
     pub(super) backend: MemoryBackend,
-    pub(super) gateway: Gateway<MemoryBackend>,
+    pub(super) gateway: Gateway,
     _stopper: Stopper,
 }
 
@@ -93,10 +97,12 @@ impl Served {
             upstream_tls: tls,
             tls: None,
         };
-        let gateway = match backend.is_released() {
-            true => Gateway::new(backend.clone(), policy, tenants, settings, memory),
-            false => Gateway::with_store(backend.store(), policy, tenants, settings, memory),
-        };
+        let store = backend.store();
+        let (options, unlimited) = (GatewayOptions::default(), Semaphore::MAX_PERMITS);
+        let upstreams = Upstreams::new(&settings, &options, unlimited, 0, store.boot_clock());
+        let slots = Arc::new(ExecutionSlots::new(EXECUTIONS_MIN));
+        let gateway =
+            Gateway::new(store, policy, tenants, settings, memory, slots, upstreams.into());
         let (stopper, stop) = shutdown::channel();
         let router = gateway.router();
         tokio::spawn(listener::serve(listener, router, stop, Duration::ZERO));

@@ -1,6 +1,6 @@
 //! Tests `profile = "graphql"`.
 
-use protocol::internal::Record;
+use protocol::Record;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 

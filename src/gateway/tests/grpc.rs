@@ -8,8 +8,8 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::handshake;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use protocol::internal::command::{Command, Grant};
-use protocol::internal::record::Record;
+use protocol::command::{Command, Grant};
+use protocol::record::Record;
 use protocol::response::{StoredBody, StoredHeader, StoredResponse};
 use tokio::net::TcpStream;
 

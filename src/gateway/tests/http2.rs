@@ -8,7 +8,7 @@ use futures_util::stream;
 use http::Request;
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use protocol::internal::record::{Record, State};
+use protocol::record::{Record, State};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use protocol::internal::Command;
-use protocol::internal::record::{Record, State};
-use protocol::{IdempotencyKey, RecordName, Scope};
+use protocol::record::{Record, State};
+use protocol::{Command, IdempotencyKey, RecordName, Scope};
 use tokio::sync::Notify;
 
 use super::authentication::{TRUSTED, trusted};

@@ -1,6 +1,6 @@
 //! Tests the policy for an ordinary API: its own route names the caller, and crashes expire.
 
-use protocol::internal::Record;
+use protocol::Record;
 
 use super::client::{Got, Served};
 use super::stub::{Step, Stub};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::internal::Command;
+use protocol::Command;
 use protocol::response::{StoredBody, StoredResponse};
 use serde_json::Value;
 use tokio::sync::Notify;

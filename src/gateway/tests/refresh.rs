@@ -1,6 +1,6 @@
 //! Tests replay modes that fetch the latest resource state.
 
-use protocol::internal::record::{Record, State};
+use protocol::record::{Record, State};
 
 use super::client::{Got, Served, keyed};
 use super::stub::{Step, Stub};

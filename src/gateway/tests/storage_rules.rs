@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use protocol::Command;
 use protocol::command::{Grant, Replay};
-use protocol::internal::Command;
-use protocol::internal::record::{Record, State};
 use protocol::policy::Effect::{self, Release, Store, Unknown};
+use protocol::record::{Record, State};
 
 use super::API_KEY;
 use super::authentication::{naming_proxy, unnamed_proxy};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::internal::record::{Record, State};
+use protocol::record::{Record, State};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 

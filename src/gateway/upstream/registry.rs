@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::internal::ServiceChecks;
+use cluster::ServiceChecks;
 
 use super::Upstream;
 use super::pool::Pool;

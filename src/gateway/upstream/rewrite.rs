@@ -2,7 +2,7 @@
 
 use http::header::{CONTENT_LOCATION, HOST, LOCATION};
 use http::{HeaderMap, HeaderValue, Request, Uri};
-use protocol::internal::journal::PREFIX;
+use protocol::journal::PREFIX;
 
 use crate::config::normalize_path;
 use crate::config::policy::services::strip_path_prefix;

@@ -30,7 +30,7 @@ const METHODS: &str = "GET, HEAD, OPTIONS, POST, PUT, PATCH, DELETE";
 /// # Errors
 ///
 /// The 4xx or 501 problem to respond with.
-pub fn check(head: &Parts, secure: bool) -> Result<(), Problem> {
+pub(crate) fn check(head: &Parts, secure: bool) -> Result<(), Problem> {
     method(&head.method)?;
     // HTTP/2 always sends a scheme, and a proxy may have terminated TLS.
     let own = if secure { Scheme::HTTPS } else { Scheme::HTTP };

@@ -1,7 +1,7 @@
 //! The effect of a response whose handler keeps a journal.
 
 use http::{HeaderMap, HeaderName};
-use protocol::internal::journal::{Expectation, Marker, Miss, Progress, has_flag, is_marker, word};
+use protocol::journal::{Expectation, Marker, Miss, Progress, has_flag, is_marker, word};
 use protocol::policy::{Effect, ResponseSource};
 
 use super::evidence::Evidence;

@@ -3,8 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use protocol::Timestamp;
-use protocol::internal::journal::{is_step_name, parameter};
-use protocol::internal::steps::{DecisionStatus, Report, Step};
+use protocol::journal::{is_step_name, parameter};
+use protocol::steps::{DecisionStatus, Report, Step};
 use serde_json::Value;
 
 /// The length of a report's 1,500 bytes in Base64.

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use http::{HeaderMap, Method, StatusCode, Uri, request, response};
-use protocol::internal::Claim;
-use protocol::internal::RequestDigest;
+use protocol::{Claim, RequestDigest};
 
 use super::{Site, Subject, Symptom, callers, headers, ledger, secrets};
 use crate::config::operation::SNAPSHOT_MAX;

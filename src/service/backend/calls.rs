@@ -1,6 +1,4 @@
-//! The calls that both the cluster and a custom backend serve.
-//!
-//! [`ClaimStore`](super::ClaimStore) and [`ClusterAdmin`](super::ClusterAdmin) document them.
+//! The calls that the double of the unit tests also serves. [`cluster::Client`] documents them.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -8,60 +6,53 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::features::{FeatureStatus, PROVISIONAL_GRANTS, RECORD_ANNEX, RECORD_DETAILS};
-use cluster::internal::RecordClient;
-use cluster::internal::{IndeterminateRecord, RecordLookup, ScanPage, SearchPage};
 use cluster::meta::{Change, Meta, Refusal};
 use cluster::stats::History;
 use cluster::{
-    AcceptError, Address, Addresses, ClusterTime, IndeterminateSummary, NodeId, NodeReplication,
-    NodeStatus, QuorumRisk, Readiness, ScanCursor, ShardId, SubmitError, TransferError,
+    AcceptError, Address, Addresses, ClusterTime, IndeterminateRecord, IndeterminateSummary,
+    NodeId, NodeReplication, NodeStatus, QuorumRisk, Readiness, RecordLookup, ScanCursor, ScanPage,
+    SearchPage, ShardId, SubmitError, TransferError,
 };
+#[cfg(test)]
 use futures_util::future::Either;
-use protocol::annex::QuarantineRule;
 use protocol::command::ShardCommand;
-use protocol::internal::{Claim, Command, CommandOutput};
 use protocol::naming::NameStatus;
-use protocol::{RecordName, ShardPosition, Timestamp};
+use protocol::{Claim, Command, CommandOutput, RecordName, ShardPosition, Timestamp};
 use tokio::sync::watch;
 
 use super::{DigestResult, Store};
 use crate::config::Policy;
 use crate::problem::Problem;
 use crate::service::encryption::Encryption;
-use crate::service::quarantine;
 
 type Submitted<T> = Result<T, SubmitError>;
 
-/// Makes each row a method of [`Store`]. The cluster evaluates the row's expression, without
-/// boxing its future. A custom backend gets the call through the trait `$role`.
+/// Makes each row a method of [`Store`]. The cluster evaluates the row's expression, and the double
+/// has a method of the same name.
 macro_rules! calls {
     (
         Cluster($client:ident, $encryption:ident);
-        Custom($custom:ident) => $target:expr, as $role:ident;
         $(fn $name:ident($($arg:ident: $ty:ty),*) -> $out:ty = $value:expr;)*
         $(async fn $call:ident($($input:ident: $kind:ty),*) -> $output:ty = $future:expr;)*
     ) => {
-        #[async_trait::async_trait]
-        pub(crate) trait $role: Send + Sync {
-            $(fn $name(&self, $($arg: $ty),*) -> $out;)*
-            $(async fn $call(&self, $($input: $kind),*) -> $output;)*
-        }
-
         #[allow(unused_variables, reason = "most rows need only the client or only the keys")]
         impl Store {
             $(pub(crate) fn $name(&self, $($arg: $ty),*) -> $out {
                 match self {
                     Self::Cluster($client, $encryption) => $value,
-                    Self::Custom($custom) => $target.$name($($arg),*),
+                    #[cfg(test)]
+                    Self::Memory(memory) => memory.$name($($arg),*),
                 }
             })*
 
             $(pub(crate) fn $call(&self, $($input: $kind),*) -> impl Future<Output = $output> {
                 match self {
+                    #[cfg(not(test))]
+                    Self::Cluster($client, $encryption) => $future,
+                    #[cfg(test)]
                     Self::Cluster($client, $encryption) => Either::Left($future),
-                    Self::Custom($custom) => {
-                        Either::Right(async move { $target.$call($($input),*).await })
-                    }
+                    #[cfg(test)]
+                    Self::Memory(memory) => Either::Right(memory.$call($($input),*)),
                 }
             })*
         }
@@ -70,7 +61,6 @@ macro_rules! calls {
 
 calls! {
     Cluster(client, encryption);
-    Custom(custom) => custom.clock(), as CustomClock;
 
     fn wall() -> Timestamp = client.wall();
     fn time() -> Timestamp = client.time();
@@ -80,28 +70,17 @@ calls! {
 
 calls! {
     Cluster(client, encryption);
-    Custom(custom) => custom.claims(), as CustomClaims;
 
-    fn answer_applied(claim: &Claim) -> Option<CommandOutput> =
-        encryption.answer_applied(client, claim);
+    fn feature_version() -> u16 = client.feature_version();
     fn seen(name: &RecordName) -> Submitted<ShardPosition> = encryption.seen(client, name);
     fn outline_secret() -> [u8; 32] = client.outline_secret();
-    fn stores_details() -> bool = client.feature_version() >= RECORD_DETAILS;
-    fn withdraws_grants() -> bool = client.feature_version() >= PROVISIONAL_GRANTS;
-    fn stores_annex() -> bool = client.feature_version() >= RECORD_ANNEX;
-    fn quarantine_rule(tenant: &str, operation: &str) -> Option<QuarantineRule> =
-        quarantine::rule(client, tenant, operation);
     fn missing_key(policy: &Policy) -> Option<String> = encryption.mismatch(policy.encryption);
     fn stored_name(name: &RecordName) -> Submitted<RecordName> = encryption.stored_name(name);
     fn possible_names(name: &RecordName) -> Vec<RecordName> = encryption.possible_names(name);
     fn hides_keys() -> bool = encryption.hides_keys();
-    fn log_id(name: &RecordName) -> String =
-        encryption.stored_name(name).as_ref().unwrap_or(name).log_id();
 
     async fn submit(command: Command, deadline: Instant) -> Submitted<CommandOutput> =
         encryption.submit(client, command, deadline);
-    async fn submit_or_repeat(claim: Claim, deadline: Instant) -> Submitted<CommandOutput> =
-        encryption.submit_or_repeat(client, claim, deadline);
     async fn replay_local(claim: &Claim) -> Option<CommandOutput> =
         encryption.replay_local(client, claim);
     async fn read(name: &RecordName, deadline: Instant) -> Submitted<RecordLookup> =
@@ -116,7 +95,6 @@ calls! {
 
 calls! {
     Cluster(client, encryption);
-    Custom(custom) => custom.admin().expect("a gateway makes no admin calls"), as CustomAdmin;
 
     fn readiness() -> Readiness = client.readiness();
     fn traffic_readiness(fault: Option<String>) -> Readiness = client.traffic_readiness(fault);
@@ -129,12 +107,12 @@ calls! {
     async fn unsettled(after: Option<(Timestamp, RecordName)>, limit: usize, deadline: Instant)
         -> Submitted<Vec<IndeterminateRecord>> =
         async move {
-            decrypted(encryption, RecordClient(client).unsettled(after, limit, deadline).await?)
+            decrypted(encryption, client.unsettled(after, limit, deadline).await?)
         };
     async fn indeterminate_led(after: Option<(Timestamp, RecordName)>, limit: usize)
         -> Submitted<Vec<IndeterminateRecord>> =
         async move {
-            decrypted(encryption, RecordClient(client).indeterminate_led(after, limit).await?)
+            decrypted(encryption, client.indeterminate_led(after, limit).await?)
         };
     async fn scan_erasable(tenant: &str, cursor: ScanCursor, deadline: Instant)
         -> Submitted<Option<ScanPage>> =
@@ -142,22 +120,21 @@ calls! {
             if client.feature_version() < RECORD_DETAILS {
                 return Ok(None);
             }
-            RecordClient(client).scan(tenant, cursor, deadline).await.map(Some)
+            client.scan(tenant, cursor, deadline).await.map(Some)
         };
     async fn search(terms: Option<Vec<u64>>, after: Option<RecordName>, deadline: Instant)
         -> Submitted<SearchPage> =
         async move {
             let mut page = match terms.map(|terms| encryption.stored_terms(terms)) {
-                Some(terms) => RecordClient(client).search(terms, after, deadline).await?,
-                None => RecordClient(client).scan_unindexed(after, deadline).await?,
+                Some(terms) => client.search(terms, after, deadline).await?,
+                None => client.scan_unindexed(after, deadline).await?,
             };
             for (name, record) in &mut page.records {
                 encryption.decrypt_record(name, record)?;
             }
             Ok(page)
         };
-    async fn quorum_risks(node: NodeId) -> Option<Vec<QuorumRisk>> =
-        async move { Some(client.quorum_risks(node).await) };
+    async fn quorum_risks(node: NodeId) -> Vec<QuorumRisk> = client.quorum_risks(node);
     async fn indeterminate_summary() -> IndeterminateSummary = client.indeterminate_summary();
     async fn stats(start: Timestamp) -> History =
         async move { client.stats().history(start).await };
@@ -180,6 +157,28 @@ calls! {
     async fn operations(shard: ShardId, deadline: Instant)
         -> Submitted<BTreeSet<(String, String)>> =
         client.operations(shard, deadline);
+}
+
+impl Store {
+    /// Whether every replica can store request details and causes.
+    pub(crate) fn stores_details(&self) -> bool {
+        self.supports(RECORD_DETAILS)
+    }
+
+    /// Whether every replica can store provisional grants and withdraw them.
+    pub(crate) fn withdraws_grants(&self) -> bool {
+        self.supports(PROVISIONAL_GRANTS)
+    }
+
+    /// Whether every replica can store search terms and the rest of the [annex](protocol::annex).
+    pub(crate) fn stores_annex(&self) -> bool {
+        self.supports(RECORD_ANNEX)
+    }
+
+    /// The [`RecordName::log_id`] of `name` as it is stored.
+    pub(crate) fn log_id(&self, name: &RecordName) -> String {
+        self.stored_name(name).as_ref().unwrap_or(name).log_id()
+    }
 }
 
 fn decrypted(

@@ -1,4 +1,4 @@
-//! The cluster metadata that the released traits lack, and what a backend without it shows.
+//! The cluster metadata that the double of the unit tests lacks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,13 +25,11 @@ impl Store {
     ) -> Option<T> {
         match self {
             Self::Cluster(client, _) => client.with_quarantine(read),
-            Self::Custom(custom) => custom.quarantine().map(|(it, scopes)| read(&it, &scopes)),
+            #[cfg(test)]
+            Self::Memory(memory) => memory
+                .with_shard(|shard| shard.quarantine.clone())
+                .map(|(it, scopes)| read(&it, &scopes)),
         }
-    }
-
-    /// Whether only [`Self::quarantine_rule`] could reveal a quarantine.
-    pub(crate) fn hides_quarantine(&self) -> bool {
-        matches!(self, Self::Custom(custom) if custom.quarantine().is_none())
     }
 
     pub(crate) fn inherits_quarantine(&self) -> bool {

@@ -1,28 +1,26 @@
-//! The searches that the released traits lack.
+//! Searches for records by their state, status or name.
 
 use std::ops::RangeInclusive;
 use std::time::Instant;
 
-use cluster::SubmitError;
 use cluster::features::RELEASE_0_6;
-use cluster::internal::{RecordClient, SearchPage};
+use cluster::{SearchPage, SubmitError};
 use protocol::RecordName;
 
 use super::Store;
 
 impl Store {
-    /// See [`RecordClient::retried`]. A custom backend lists only its indeterminate queue.
+    /// See [`cluster::Client::retried`].
     pub(crate) async fn retried(
         &self,
         after: Option<RecordName>,
         deadline: Instant,
     ) -> Result<SearchPage, SubmitError> {
-        let Self::Cluster(client, _) = self else { return Ok(SearchPage::default()) };
-        let records = RecordClient(client);
-        self.decrypted(records.retried(records.shards(), after, deadline).await?)
+        let Some(client) = self.client() else { return Ok(SearchPage::default()) };
+        self.decrypted(client.retried(client.shards().collect(), after, deadline).await?)
     }
 
-    /// See [`RecordClient::with_statuses`]. Before [`RELEASE_0_6`], this scans only the records
+    /// See [`cluster::Client::with_statuses`]. Before [`RELEASE_0_6`], this scans only the records
     /// that are not indexed, and returns them whatever their status.
     pub(crate) async fn with_statuses(
         &self,
@@ -30,7 +28,7 @@ impl Store {
         after: Option<RecordName>,
         deadline: Instant,
     ) -> Result<SearchPage, SubmitError> {
-        match self.client().filter(|_| self.supports(RELEASE_0_6)).map(RecordClient) {
+        match self.client().filter(|_| self.supports(RELEASE_0_6)) {
             Some(records) => {
                 self.decrypted(records.with_statuses(statuses, after, deadline).await?)
             }
@@ -38,18 +36,18 @@ impl Store {
         }
     }
 
-    /// See [`RecordClient::named`]. The names are taken as they are stored.
+    /// See [`cluster::Client::named`]. The names are taken as they are stored.
     pub(crate) async fn named(
         &self,
         names: Vec<RecordName>,
         deadline: Instant,
     ) -> Result<SearchPage, SubmitError> {
-        let Self::Cluster(client, _) = self else { return Ok(SearchPage::default()) };
-        self.decrypted(RecordClient(client).named(names, deadline).await?)
+        let Some(client) = self.client() else { return Ok(SearchPage::default()) };
+        self.decrypted(client.named(names, deadline).await?)
     }
 
     fn decrypted(&self, mut page: SearchPage) -> Result<SearchPage, SubmitError> {
-        if let Self::Cluster(_, encryption) = self {
+        if let Some((_, encryption)) = self.cluster() {
             for (name, record) in &mut page.records {
                 encryption.decrypt_record(name, record)?;
             }

@@ -1,13 +1,12 @@
-//! The calls for [stored requests](protocol::internal::stored).
+//! The calls for [stored requests](protocol::stored).
 
 use std::borrow::Cow;
 use std::time::Instant;
 
 use cluster::features::RELEASE_0_5;
-use cluster::internal::{RecordClient, RecordLookup, SearchPage};
-use cluster::{ShardId, SubmitError};
+use cluster::{Client, RecordLookup, SearchPage, ShardId, SubmitError};
 use protocol::RecordName;
-use protocol::internal::stored::Sealed;
+use protocol::stored::Sealed;
 
 use super::Store;
 use crate::problem::Problem;
@@ -39,12 +38,15 @@ impl Store {
     /// The shards that may have stored requests.
     pub(crate) fn shards_with_requests(&self) -> Vec<ShardId> {
         match self {
-            Self::Cluster(..) => self.records().map(RecordClient::shards).unwrap_or_default(),
-            Self::Custom(_) => vec![ShardId(0)],
+            Self::Cluster(..) => {
+                self.records().map(|client| client.shards().collect()).unwrap_or_default()
+            }
+            #[cfg(test)]
+            Self::Memory(_) => vec![ShardId(0)],
         }
     }
 
-    /// See [`RecordClient::scheduled`].
+    /// See [`Client::scheduled`].
     pub(crate) async fn scheduled(
         &self,
         shard: ShardId,
@@ -52,10 +54,9 @@ impl Store {
         after: Option<RecordName>,
         deadline: Instant,
     ) -> Result<SearchPage, SubmitError> {
-        if let Self::Custom(custom) = self {
-            let mut page = SearchPage::default();
-            page.records = custom.scheduled();
-            return Ok(page);
+        #[cfg(test)]
+        if let Self::Memory(memory) = self {
+            return Ok(memory.scheduled());
         }
         self.records()?.scheduled(shard, region, after, deadline).await
     }
@@ -68,19 +69,23 @@ impl Store {
     ) -> Result<RecordLookup, SubmitError> {
         match self {
             Self::Cluster(..) => self.records()?.read(name, deadline).await,
-            Self::Custom(_) => self.read(name, deadline).await,
+            #[cfg(test)]
+            Self::Memory(memory) => memory.read(name, deadline).await,
         }
     }
 
     fn request_keys(&self) -> Option<Cow<'_, Encryption>> {
         match self {
             Self::Cluster(_, encryption) => Some(Cow::Borrowed(encryption)),
-            Self::Custom(custom) => custom.request_keys().map(Cow::Owned),
+            #[cfg(test)]
+            Self::Memory(memory) => {
+                memory.with_shard(|shard| shard.request_keys.clone()).map(Cow::Owned)
+            }
         }
     }
 
-    fn records(&self) -> Result<RecordClient<'_>, SubmitError> {
+    fn records(&self) -> Result<&Client, SubmitError> {
         let client = self.client().filter(|_| self.supports(RELEASE_0_5));
-        client.map(RecordClient).ok_or(SubmitError::NoLeader)
+        client.ok_or(SubmitError::NoLeader)
     }
 }

@@ -1,49 +1,23 @@
-//! Test doubles of the cluster, which run the current state machine and feature version.
-//!
-//! A [`Double`] also implements the released traits, so a few tests pass it as a custom backend.
+//! The double of the cluster, which runs the real state machine.
 
-mod current;
 mod faults;
 mod memory;
 mod worker;
 
-use std::time::Instant;
-
-use cluster::SubmitError;
 use cluster::features::{ENVELOPES, SUPPORTED};
-use cluster::internal::{IndeterminateRecord, RecordLookup};
 use cluster::meta::{EndedScope, Quarantine};
-use protocol::internal::envelope::version_written;
-use protocol::internal::machine::MemoryRecords;
-use protocol::internal::{Batch, Command, CommandOutput, Machine, RecordStore};
+use cluster::{IndeterminateRecord, RecordLookup};
+use protocol::envelope::version_written;
+use protocol::machine::MemoryRecords;
 use protocol::naming::Qualifier;
-use protocol::{RecordName, ShardPosition, Timestamp};
+use protocol::{
+    Batch, Command, CommandOutput, Machine, RecordName, RecordStore, ShardPosition, Timestamp,
+};
 
-pub(crate) use self::current::current;
 pub(crate) use self::faults::{Fault, Kind};
 pub(crate) use self::memory::MemoryBackend;
 pub(crate) use self::worker::Worker;
-use super::{ClaimStore, CustomAdmin};
 use crate::service::encryption::Encryption;
-
-/// A backend that takes the internal types, which the released traits would cut down.
-pub(crate) trait Double: ClaimStore {
-    fn with_shard<T>(&self, work: impl FnOnce(&mut MemoryShard) -> T) -> T;
-
-    /// Applies a command, subject to the faults that the test has injected.
-    fn commit(
-        &self,
-        command: Command,
-        qualifier: Option<Qualifier>,
-        deadline: Instant,
-    ) -> impl Future<Output = Result<CommandOutput, SubmitError>> + Send;
-
-    fn look_up(&self, name: &RecordName) -> Result<RecordLookup, SubmitError>;
-
-    fn admin(&self) -> Option<&dyn CustomAdmin> {
-        None
-    }
-}
 
 /// The only shard of a double, and the metadata that requests depend on.
 pub(crate) struct MemoryShard {
@@ -80,7 +54,7 @@ impl MemoryShard {
         if self.feature_version < SUPPORTED {
             let needed =
                 version_written(|| serde_json::to_writer(std::io::sink(), &command).unwrap());
-            let is_old = needed == ENVELOPES && command.to_legacy().is_some();
+            let is_old = needed == ENVELOPES && command.to_untagged().is_some();
             assert!(is_old || needed <= self.feature_version, "too new: {command:?}");
         }
         self.index += 1;

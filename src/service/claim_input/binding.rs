@@ -4,7 +4,7 @@
 //! the request or the caller differs. In the second case the client may be retrying with a new
 //! session, and must not be told that its request has not run. Tags are stored, so they are frozen.
 
-use protocol::internal::RequestDigest;
+use protocol::RequestDigest;
 use sha2::{Digest, Sha256};
 
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;

@@ -5,8 +5,8 @@
 
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
+use protocol::RequestDigest;
 use protocol::fingerprint::{FingerprintInput, RequestParts, Rules, is_form, is_multipart_form};
-use protocol::internal::RequestDigest;
 use sha2::{Digest, Sha256};
 
 use super::{ClaimInput, HttpRequest, escapes};

@@ -1,7 +1,6 @@
 //! Compares a request with a stored one whose digest differs, although it may be the same.
 
-use protocol::Fingerprint;
-use protocol::internal::RequestDigest;
+use protocol::{Fingerprint, RequestDigest};
 
 use super::escapes::{self, Escapes};
 use super::{ClaimContent, ClaimInput};

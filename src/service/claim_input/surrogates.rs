@@ -4,7 +4,7 @@
 //! ID of a JSON-RPC call. Fingerprints are stored and cannot change, so the second digest that a
 //! record keeps for [escapes] also covers the body with its surrogates named.
 
-use protocol::internal::RequestDigest;
+use protocol::RequestDigest;
 
 use super::escapes;
 use super::{ClaimContent, ClaimInput, HttpRequest, normalized_fingerprint};

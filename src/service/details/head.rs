@@ -4,7 +4,7 @@
 //! is `01MMIIKK` in binary, with indexes into [`METHODS`], [`ID_SHAPES`] and [`KEYS`]. The path,
 //! the gateway and the request ID follow. An index of zero leaves that fact to a tagged field.
 
-use protocol::internal::compact::hex::{self, Shape};
+use protocol::compact::hex::{self, Shape};
 
 use super::{
     DERIVED_KEY, Details, FORMAT, GATEWAY, ID_BYTES_MAX, METHOD, PATH, REQUEST_ID, SAME_KEY,

@@ -11,12 +11,11 @@
 
 use aes_gcm_siv::Nonce;
 use aes_gcm_siv::aead::{Aead, Payload};
-use cluster::internal::{pack, unpack};
-use protocol::RecordName;
-use protocol::internal::packed::{self, Packed};
-use protocol::internal::{Record, RequestDigest};
+use cluster::{pack, unpack};
+use protocol::packed::{self, Packed};
 use protocol::record::State;
 use protocol::response::{StoredBody, StoredHeader, StoredResponse};
+use protocol::{Record, RecordName, RequestDigest};
 use ring::digest::{SHA256, digest};
 use thiserror::Error;
 

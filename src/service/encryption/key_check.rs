@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use protocol::RecordName;
-use protocol::internal::Record;
+use protocol::{Record, RecordName};
 
 use super::envelope::{DecryptError, open_constant, verify_record};
 use crate::config::keyring::{KeyId, Keyring};

@@ -3,13 +3,12 @@
 use std::borrow::Cow;
 use std::time::Instant;
 
-use cluster::internal::{
-    ClaimError, ClaimOptions, RecordClient, RecordLookup, is_compared, submit_unless_repeated,
+use cluster::{
+    ClaimError, ClaimOptions, Client, RecordLookup, SubmitError, is_compared,
+    submit_unless_repeated,
 };
-use cluster::{Client, SubmitError};
 use futures_util::FutureExt;
-use protocol::internal::{Claim, Command, CommandOutput};
-use protocol::{RecordName, ShardPosition};
+use protocol::{Claim, Command, CommandOutput, RecordName, ShardPosition};
 
 use super::Encryption;
 use crate::config::keyring::KeyId;
@@ -29,7 +28,7 @@ impl Encryption {
         holder.as_ref().unwrap_or(self).submit_pinned(client, command, deadline).await
     }
 
-    /// See [`RecordClient::renew`].
+    /// See [`Client::renew`].
     pub(in crate::service) async fn renew(
         &self,
         client: &Client,
@@ -42,7 +41,7 @@ impl Encryption {
         };
         let name =
             holder.as_ref().unwrap_or(self).encrypt(&mut renewal, client.feature_version())?;
-        self.decrypt(&name, RecordClient(client).renew(renewal, deadline).await?)
+        self.decrypt(&name, client.renew(renewal, deadline).await?)
     }
 
     async fn submit_pinned(
@@ -55,21 +54,11 @@ impl Encryption {
         let name = &self.encrypt(&mut command, client.feature_version())?;
 
         let submit = || {
-            let output = RecordClient(client).submit(command, deadline);
+            let output = client.submit(command, deadline);
             output.map(|output| self.decrypt(name, output?))
         };
         let read = || self.read(client, name, deadline);
         submit_unless_repeated(original.as_ref(), submit, read).await
-    }
-
-    pub(in crate::service) async fn submit_or_repeat(
-        &self,
-        client: &Client,
-        mut claim: Claim,
-        deadline: Instant,
-    ) -> Result<CommandOutput, SubmitError> {
-        let name = self.encrypt_claim(&mut claim)?;
-        self.decrypt(&name, RecordClient(client).submit_or_repeat(claim, deadline).await?)
     }
 
     pub(in crate::service) async fn claim(
@@ -80,17 +69,7 @@ impl Encryption {
         deadline: Instant,
     ) -> Result<CommandOutput, ClaimError> {
         let name = self.encrypt_claim(&mut claim)?;
-        Ok(self.decrypt(&name, RecordClient(client).claim(claim, options, deadline).await?)?)
-    }
-
-    /// A failure is `None`: the caller then submits the claim and gets the error.
-    pub(in crate::service) fn answer_applied(
-        &self,
-        client: &Client,
-        claim: &Claim,
-    ) -> Option<CommandOutput> {
-        let claim = self.with_stored_name(claim)?;
-        self.decrypt(&claim.name, RecordClient(client).answer_applied(&claim)?).ok()
+        Ok(self.decrypt(&name, client.claim(claim, options, deadline).await?)?)
     }
 
     pub(in crate::service) async fn replay_local(
@@ -99,7 +78,7 @@ impl Encryption {
         claim: &Claim,
     ) -> Option<CommandOutput> {
         let claim = self.with_stored_name(claim)?;
-        self.decrypt(&claim.name, RecordClient(client).replay_local(&claim).await?).ok()
+        self.decrypt(&claim.name, client.replay_local(&claim).await?).ok()
     }
 
     fn with_stored_name<'a>(&self, claim: &'a Claim) -> Option<Cow<'a, Claim>> {
@@ -117,7 +96,7 @@ impl Encryption {
         deadline: Instant,
     ) -> Result<RecordLookup, SubmitError> {
         let name = self.listed_name(client, name, deadline).await?;
-        let mut found = RecordClient(client).read(&name, deadline).await?;
+        let mut found = client.read(&name, deadline).await?;
         if let Some(record) = &mut found.record {
             self.decrypt_record(&name, record)?;
         }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use cluster::internal::RecordClient;
 use tokio::sync::Semaphore;
 
 use crate::service::backend::Store;
@@ -45,7 +44,7 @@ impl Databases {
     /// Tells backups that a request has run in this database. If that fails, a later request does.
     pub(super) fn note_use(&self, store: &Store, id: &str) {
         let Some(client) = store.client() else { return };
-        if id.is_empty() || RecordClient(client).has_seen_database(id) {
+        if id.is_empty() || client.has_seen_database(id) {
             return;
         }
         let Ok(permit) = Arc::clone(&self.writes).try_acquire_owned() else { return };
@@ -54,7 +53,7 @@ impl Databases {
         let id = id.to_owned();
         tokio::spawn(async move {
             let until = Instant::now() + WRITE_PERIOD;
-            if let Err(error) = RecordClient(&client).note_database(id, until).await {
+            if let Err(error) = client.note_database(id, until).await {
                 tracing::debug!(%error, "cannot note the database of a journal");
             }
             tokio::time::sleep_until(until.into()).await;

@@ -5,10 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use protocol::RecordName;
-use protocol::internal::execution::resend::OperationState;
-use protocol::internal::journal::{
-    Access, Database, Expectation, Marker, Miss, Progress, is_success,
-};
+use protocol::execution::resend::OperationState;
+use protocol::journal::{Access, Database, Expectation, Marker, Miss, Progress, is_success};
 
 use super::databases::Databases;
 use super::{ABSENT, MISSING, REFUSED, responses};

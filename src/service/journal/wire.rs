@@ -3,8 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use protocol::Millis;
-use protocol::internal::journal::{Access, Journal, StandIn};
-use protocol::internal::steps::{DecisionStatus, StepVerdict};
+use protocol::journal::{Access, Journal, StandIn};
+use protocol::steps::{DecisionStatus, StepVerdict};
 use sha2::{Digest, Sha256};
 
 pub(crate) use crate::protocols::effect::report::report;

@@ -4,7 +4,7 @@
 //! record name. The retry would find nothing there and run again, so it also looks among the
 //! guests' keys.
 
-use protocol::internal::Record;
+use protocol::Record;
 
 use super::{Caller, Located, Search};
 use crate::auth::tenant::{Credentials, Identity};

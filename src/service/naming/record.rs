@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use protocol::internal::RequestDigest;
-use protocol::{Fingerprint, RecordName, Scope};
+use protocol::{Fingerprint, RecordName, RequestDigest, Scope};
 
 use super::call::Call;
 use super::key::{client_key, header_key};

@@ -2,10 +2,9 @@
 
 use cluster::failpoint::is_armed;
 use futures_util::future::try_join_all;
-use protocol::internal::Record;
-use protocol::internal::record::Generation;
 use protocol::naming::{NameStatus, Qualifier};
-use protocol::{Fence, RecordName};
+use protocol::record::Generation;
+use protocol::{Fence, Record, RecordName};
 
 use super::candidates::{Candidate, FormerKeys, candidates};
 use super::{Call, Located, NamedRecord, Search, Subject};

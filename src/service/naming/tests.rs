@@ -2,13 +2,11 @@
 
 mod former_names;
 
-use protocol::internal::{Command, Outcome};
 use protocol::response::{StoredBody, StoredResponse};
-use protocol::{Millis, RecordName};
+use protocol::{Command, Millis, Outcome, RecordName};
 
 use crate::problem::Code;
-use crate::service::backend::Clock;
-use crate::service::backend::tests::{Double, Worker};
+use crate::service::backend::tests::Worker;
 
 const PAY: &str = "[[operation]]\nmatch = 'POST /pay'\nname = 'pay'\nretention = '2d'\n";
 

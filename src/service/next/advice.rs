@@ -1,12 +1,12 @@
 //! Tells an operator what happens next, and the remedy if nothing does. The CLI and the console
 //! both show this text.
 
+use protocol::annex::LookupResult;
 use protocol::cause::Cause;
-use protocol::internal::annex::LookupResult;
-use protocol::internal::journal::Journal;
-use protocol::internal::next::Reason;
-use protocol::internal::record::Generation;
-use protocol::internal::steps::{DecisionStatus, Steps};
+use protocol::journal::Journal;
+use protocol::next::Reason;
+use protocol::record::Generation;
+use protocol::steps::{DecisionStatus, Steps};
 
 use crate::service::journal::is_committed_without_result;
 
@@ -202,7 +202,7 @@ fn remedy(steps: &Steps, is_lost: bool) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use protocol::internal::steps::Report;
+    use protocol::steps::Report;
 
     use super::*;
 

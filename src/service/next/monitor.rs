@@ -6,14 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::internal::RecordClient;
 use cluster::{Client, SubmitError};
 use metrics::gauge;
 use protocol::cause::Cause;
-use protocol::internal::Record;
-use protocol::internal::next::{Actor, next};
-use protocol::internal::record::Generation;
-use protocol::{Millis, RecordName, Timestamp};
+use protocol::next::{Actor, next};
+use protocol::record::Generation;
+use protocol::{Millis, Record, RecordName, Timestamp};
 use tokio::sync::watch;
 
 use super::{Forecast, is_listed_as_retried};
@@ -86,7 +84,7 @@ pub(crate) async fn run(
         let active = policy.borrow().clone();
         if let Some(active) = active {
             let forecast = Forecast::new(&client.clone().into(), &active);
-            match Tally::count(RecordClient(&client), &forecast).await {
+            match Tally::count(&client, &forecast).await {
                 Ok(tally) => {
                     monitor.export(&tally);
                     monitor.log(tally, client.time());
@@ -103,7 +101,7 @@ pub(crate) async fn run(
 }
 
 impl Tally {
-    async fn count(records: RecordClient<'_>, forecast: &Forecast) -> Result<Self, SubmitError> {
+    async fn count(records: &Client, forecast: &Forecast) -> Result<Self, SubmitError> {
         let mut tally = Self::default();
 
         let mut after = None;

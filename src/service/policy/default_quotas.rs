@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use cluster::Client;
-use cluster::internal::{DefaultQuotas, set_default_quotas};
-use protocol::internal::Claim;
+use cluster::{Client, DefaultQuotas, set_default_quotas};
+use protocol::Claim;
 
 use crate::config::Policy;
 

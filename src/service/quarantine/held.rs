@@ -7,7 +7,7 @@
 
 use std::time::Instant;
 
-use cluster::internal::IndeterminateRecord;
+use cluster::IndeterminateRecord;
 use protocol::Timestamp;
 
 use crate::config::{Policy, RouteMatch};

@@ -13,7 +13,7 @@
 //! since the backup.
 
 use protocol::RecordName;
-use protocol::internal::record::{Generation, State};
+use protocol::record::{Generation, State};
 
 use crate::config::Policy;
 use crate::config::policy::reserved::ROTATING_CREDENTIAL;

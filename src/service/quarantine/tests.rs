@@ -5,12 +5,11 @@ mod renames;
 use std::sync::Arc;
 
 use cluster::meta::{EndedScope, QuarantineEnd};
-use protocol::internal::{Outcome, machine};
+use protocol::{Outcome, machine};
 
 use super::endings::AUTHOR;
 use super::*;
-use crate::service::backend::Clock;
-use crate::service::backend::tests::{Double, Worker};
+use crate::service::backend::tests::Worker;
 
 const POLICY: &str = r#"
 [defaults]
@@ -136,7 +135,7 @@ async fn ending_covers_only_its_tenant_and_operation() {
 #[tokio::test]
 async fn cluster_of_version_7_holds_keys_with_its_own_rule() {
     let (worker, _) = restored();
-    worker.backend.set_feature_version(RECORD_ANNEX);
+    worker.backend.set_feature_version(cluster::features::RECORD_ANNEX);
     let located = worker.locate("plain", "k").await.unwrap();
     assert_eq!(verdict(&worker, "plain", "k").await, "blocked");
     let record = worker.backend.look_up(&located.record.name).unwrap().record.unwrap();

@@ -19,13 +19,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::features::ENVELOPES;
-use cluster::internal::{IndeterminateRecord, RecordClient};
 use cluster::meta::{Change, EndedScope, QuarantineEnd};
-use cluster::{Client, ShardId, SubmitError};
+use cluster::{Client, IndeterminateRecord, ShardId, SubmitError};
 use futures_util::future::{join_all, try_join_all};
 use metrics::gauge;
+use protocol::Command;
 use protocol::command::ShardCommand;
-use protocol::internal::Command;
 use protocol::naming::Qualifier;
 use tokio::sync::watch;
 
@@ -185,10 +184,9 @@ async fn free_held_keys(client: &Client, policy: &Policy) -> Result<(), SubmitEr
     let freeing = client.qualified(Qualifier::QuarantineEnded { epoch: quarantine.epoch });
     let mut after = None;
     loop {
-        let page = RecordClient(client).indeterminate_led(after, PAGE).await?;
+        let page = client.indeterminate_led(after, PAGE).await?;
         let names = page.iter().filter(|it| is_free(client, endings, it)).map(|it| it.name.clone());
-        let frees =
-            names.map(|name| RecordClient(&freeing).submit(Command::Expire { name }, soon()));
+        let frees = names.map(|name| freeing.submit(Command::Expire { name }, soon()));
         try_join_all(Vec::from_iter(frees)).await?;
         after = page.get(PAGE - 1).map(|last| (last.since, last.name.clone()));
         if after.is_none() {

@@ -5,13 +5,12 @@ use std::time::{Duration, Instant};
 use cluster::SubmitError;
 use cluster::features::UNIQUE_REFERENCES;
 use metrics::counter;
-use protocol::internal::annex::{self, LookupResult};
-use protocol::internal::command::Verdict;
-use protocol::internal::reconcile::{Finding, Reconciliation, ReleasePolicy};
-use protocol::internal::record::Generation;
-use protocol::internal::{Command, Outcome, Record};
+use protocol::annex::{self, LookupResult};
+use protocol::command::Verdict;
 use protocol::naming::Qualifier;
-use protocol::{RecordName, ShardPosition, Timestamp};
+use protocol::reconcile::{Finding, Reconciliation, ReleasePolicy};
+use protocol::record::Generation;
+use protocol::{Command, Outcome, Record, RecordName, ShardPosition, Timestamp};
 
 use super::client::LookupClient;
 use super::lookup::Lookup;

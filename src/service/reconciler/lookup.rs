@@ -5,7 +5,7 @@ use http::header::{ACCEPT, ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_TYPE, LOCATIO
 use http::{HeaderName, HeaderValue, Request, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use protocol::fields::JsonPointer;
-use protocol::internal::reconcile::{Finding, Hit};
+use protocol::reconcile::{Finding, Hit};
 use protocol::response::{StoredBody, StoredHeader, StoredResponse};
 use serde_json::Value;
 use serde_json::value::RawValue;

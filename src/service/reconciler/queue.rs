@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use protocol::internal::reconcile::Reconciliation;
+use protocol::reconcile::Reconciliation;
 use protocol::{RecordName, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use protocol::internal::record::Generation;
+use protocol::record::Generation;
 use protocol::{Millis, RecordName};
 
 use crate::config::naming::LookupReach;

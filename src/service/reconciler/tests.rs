@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use http::{HeaderMap, HeaderValue, Method, Response};
-use protocol::internal::reconcile::{Attribution, Finding, SearchedKey};
-use protocol::internal::record::{Generation, State};
+use protocol::reconcile::{Attribution, Finding, SearchedKey};
+use protocol::record::{Generation, State};
 use protocol::response::StoredBody;
 use protocol::{Fence, Fingerprint, IdempotencyKey, RecordName, Scope, Timestamp, Token};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
-use protocol::internal::reconcile::{Attribution, SearchedKey};
-use protocol::internal::record::Generation;
+use protocol::reconcile::{Attribution, SearchedKey};
+use protocol::record::Generation;
 use protocol::{RecordName, Scope};
 
 use super::targets::Target;

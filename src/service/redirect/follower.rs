@@ -8,9 +8,8 @@
 use std::time::Instant;
 
 use cluster::SubmitError;
-use protocol::internal::command::Replay;
-use protocol::internal::{Claim, CommandOutput, Outcome, Record};
-use protocol::{IdempotencyKey, RecordName};
+use protocol::command::Replay;
+use protocol::{Claim, CommandOutput, IdempotencyKey, Outcome, Record, RecordName};
 
 use super::{Mark, digest, url_of};
 use crate::config::{KeyScope, Mode, REDIRECT_MARKER};

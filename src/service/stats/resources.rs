@@ -2,9 +2,8 @@
 
 use std::cmp::Reverse;
 
-use cluster::Client;
-use cluster::internal::received_reports;
 use cluster::stats::{INTERVAL, Values};
+use cluster::{Client, received_reports};
 
 use super::{PROCESS, process_id, process_name};
 use crate::admission::usage::{self, Holding};

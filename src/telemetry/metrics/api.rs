@@ -3,7 +3,7 @@
 use metrics::{counter, histogram};
 
 /// Problem responses, by `code`.
-pub const PROBLEMS: &str = "oncegate_problems_total";
+pub(crate) const PROBLEMS: &str = "oncegate_problems_total";
 
 /// Those among them that have a `cause`, by `code` and `cause`.
 pub(crate) const PROBLEM_CAUSES: &str = "oncegate_problem_causes_total";
@@ -33,28 +33,28 @@ pub(crate) const KEPT_REJECTIONS: &str = "oncegate_kept_rejection_retries_total"
 pub(crate) const RESENDS: &str = "oncegate_resends_total";
 
 /// Handler panics. Any nonzero value indicates a bug.
-pub const PANICS: &str = "oncegate_panics_total";
+pub(crate) const PANICS: &str = "oncegate_panics_total";
 
 /// Failed TLS handshakes on the gateway and API ports.
-pub const TLS_FAILED: &str = "oncegate_tls_failed_total";
+pub(crate) const TLS_FAILED: &str = "oncegate_tls_failed_total";
 
 /// Responses dropped because the client stopped reading.
-pub const LEFT: &str = "oncegate_answers_left_total";
+pub(crate) const LEFT: &str = "oncegate_answers_left_total";
 
 /// Claims granted through the claims API.
-pub const GRANTED: &str = "oncegate_claims_granted_total";
+pub(crate) const GRANTED: &str = "oncegate_claims_granted_total";
 
 /// Replays served through the claims API.
-pub const REPLAYED: &str = "oncegate_claims_replayed_total";
+pub(crate) const REPLAYED: &str = "oncegate_claims_replayed_total";
 
 /// Claim latency in the claims API, in seconds.
-pub const CLAIM_SECONDS: &str = "oncegate_claims_seconds";
+pub(crate) const CLAIM_SECONDS: &str = "oncegate_claims_seconds";
 
 /// Recent p99 seconds from grant to completion without renewal, by `operation`.
-pub const HELD_P99: &str = "oncegate_claims_held_p99_seconds";
+pub(crate) const HELD_P99: &str = "oncegate_claims_held_p99_seconds";
 
 /// The latest lease of a caller that did not renew. It should be at least twice the p99.
-pub const LEASE: &str = "oncegate_claims_lease_seconds";
+pub(crate) const LEASE: &str = "oncegate_claims_lease_seconds";
 
 /// Server errors that became a key's outcome, by `operation`.
 pub(crate) const STORED_ERRORS: &str = "oncegate_stored_server_errors_total";
@@ -63,10 +63,10 @@ pub(crate) const STORED_ERRORS: &str = "oncegate_stored_server_errors_total";
 pub(crate) const DECRYPTION_FAILURES: &str = "oncegate_decryption_failures_total";
 
 /// Bytes used by buffered bodies.
-pub const BODY_MEMORY: &str = "oncegate_body_memory_bytes";
+pub(crate) const BODY_MEMORY: &str = "oncegate_body_memory_bytes";
 
 /// Registers metric descriptions. Call it after installing the recorder.
-pub fn describe() {
+pub(crate) fn describe() {
     super::CATALOG.describe();
 
     // Export zeros so that alerts detect the first increment.

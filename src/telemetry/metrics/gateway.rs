@@ -7,40 +7,40 @@ pub(crate) const STORED_AGE: &str = "oncegate_stored_request_oldest_seconds";
 pub(crate) const BACKGROUND_ATTEMPTS: &str = "oncegate_background_attempts_total";
 
 /// Protected requests that executed and had their response stored.
-pub const EXECUTED: &str = "oncegate_gateway_executed_total";
+pub(crate) const EXECUTED: &str = "oncegate_gateway_executed_total";
 
 /// Protected requests that were answered with a stored response.
-pub const REPLAYED: &str = "oncegate_gateway_replayed_total";
+pub(crate) const REPLAYED: &str = "oncegate_gateway_replayed_total";
 
 /// Protected requests whose upstream declared that it had not executed them: passed through, not
 /// stored.
-pub const RELEASED: &str = "oncegate_gateway_released_total";
+pub(crate) const RELEASED: &str = "oncegate_gateway_released_total";
 
 /// Requests forwarded without protection.
-pub const PASSED: &str = "oncegate_gateway_passed_total";
+pub(crate) const PASSED: &str = "oncegate_gateway_passed_total";
 
 /// Executions in flight, from the claim until the outcome is recorded.
-pub const IN_FLIGHT: &str = "oncegate_gateway_executions_in_flight";
+pub(crate) const IN_FLIGHT: &str = "oncegate_gateway_executions_in_flight";
 
 /// Seconds from permission to send a protected request until the response arrived
 /// (`result="answered"`) or was lost (`"broken"`), or the request was known to be `"unsent"`.
-pub const UPSTREAM_SECONDS: &str = "oncegate_gateway_upstream_seconds";
+pub(crate) const UPSTREAM_SECONDS: &str = "oncegate_gateway_upstream_seconds";
 
 /// Seconds per claim submission, by `answered="yes"` or `"no"`.
-pub const CLAIM_SECONDS: &str = "oncegate_gateway_claim_seconds";
+pub(crate) const CLAIM_SECONDS: &str = "oncegate_gateway_claim_seconds";
 
 /// Requests of operations in shadow mode, by `operation` and by the `verdict` that would have been
 /// given: `new`, `replay`, the code of a problem, `keyless`, `keyless-twin`; or `unobserved`.
-pub const SHADOW: &str = "oncegate_gateway_shadow_total";
+pub(crate) const SHADOW: &str = "oncegate_gateway_shadow_total";
 
 /// Recent p99 execution time in seconds, by `operation`.
-pub const EXECUTION_P99: &str = "oncegate_gateway_execution_p99_seconds";
+pub(crate) const EXECUTION_P99: &str = "oncegate_gateway_execution_p99_seconds";
 
 /// The operation's `max_execution`. It should be at least 1.5 times the p99.
-pub const EXECUTION_MAX: &str = "oncegate_gateway_execution_max_seconds";
+pub(crate) const EXECUTION_MAX: &str = "oncegate_gateway_execution_max_seconds";
 
 /// Claims served from the local replica, bypassing the log.
-pub const ANSWERED_HERE: &str = "oncegate_gateway_answered_here_total";
+pub(crate) const ANSWERED_HERE: &str = "oncegate_gateway_answered_here_total";
 
 /// 1 if an upstream `replica` of a `service` is healthy, otherwise 0.
 pub(crate) const UPSTREAM_HEALTHY: &str = "oncegate_gateway_upstream_healthy";
@@ -69,7 +69,7 @@ pub(crate) const AUTH_COOKIES: &str = "oncegate_auth_endpoint_dropped_cookies_to
 pub(crate) const WEBSOCKETS: &str = "oncegate_gateway_websockets";
 
 /// Registers metric descriptions. Call it after installing the recorder.
-pub fn describe() {
+pub(crate) fn describe() {
     super::CATALOG.describe();
 
     metrics::gauge!(WEBSOCKETS).increment(0);

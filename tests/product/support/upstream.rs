@@ -25,7 +25,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use protocol::internal::journal::{Marker, has_flag, parameter};
+use protocol::journal::{Marker, has_flag, parameter};
 use tokio::net::TcpListener;
 
 /// One execution.

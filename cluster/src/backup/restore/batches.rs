@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use protocol::internal::Record;
-use protocol::internal::record::{Generation, OnUnknown, State};
-use protocol::{Millis, RecordName};
+use protocol::record::{Generation, OnUnknown, State};
+use protocol::{Millis, Record, RecordName};
 
 use crate::backup::directory::Chunks;
 use crate::backup::manifest::ShardEntry;

@@ -6,13 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use protocol::RecordName;
-use protocol::internal::{Command, Outcome, Record};
+use protocol::{Command, Outcome, Record, RecordName};
 
 use super::batches::{Batch, Batches};
 use super::{Restoration, soon};
 use crate::backup::{BackupError, Progress, of, unusable};
-use crate::client::RecordClient;
 use crate::clock;
 use crate::codec::Enveloped;
 use crate::error::SubmitError;
@@ -80,7 +78,7 @@ impl Restoration<'_> {
 
         let until = soon();
         loop {
-            match RecordClient(self.client).submit(command.clone(), until).await {
+            match self.client.submit(command.clone(), until).await {
                 Ok(decided) if decided.outcome == Outcome::Kept => return Ok(()),
                 Ok(_) => return Err(BackupError::Used(shard)),
                 Err(error) if clock::now() >= until || error == SubmitError::NameTooLong => {

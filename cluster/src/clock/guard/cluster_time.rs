@@ -45,7 +45,6 @@ impl ClusterTime {
     }
 
     /// How far it went back at [`Self::set_at`].
-    #[doc(hidden)]
     pub fn set_back(&self) -> Millis {
         self.set_back
     }

@@ -1,7 +1,7 @@
 //! Checks that values reveal the feature version that reads them.
 
 use bytes::Bytes;
-use protocol::internal::{annex, command, journal, lineage, machine, naming, record};
+use protocol::{annex, command, journal, lineage, machine, naming, record};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -18,9 +18,9 @@ protocol::envelope! { struct Inner { ; 1 @ 8 => old, 2 @ 9 => new } }
 #[derive(Serialize, Deserialize)]
 enum Derived {
     Old(Vec<Inner>),
-    #[serde(serialize_with = "protocol::internal::envelope::unit_since::<9, _>")]
+    #[serde(serialize_with = "protocol::envelope::unit_since::<9, _>")]
     Unit,
-    Field(#[serde(serialize_with = "protocol::internal::envelope::since::<9, _, _>")] u8),
+    Field(#[serde(serialize_with = "protocol::envelope::since::<9, _, _>")] u8),
 }
 
 enum Outer {

@@ -4,11 +4,13 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use protocol::internal::machine::{ExtendedMachine, LogEntry};
-use protocol::internal::record::{Generation, State, Tombstone, Watermark};
-use protocol::internal::{Batch, Command, CommandOutput, Machine, Outcome, Record, RecordStore};
 use protocol::lease::TOMBSTONE_LIFE;
-use protocol::{HolderId, Millis, ShardPosition, Timestamp};
+use protocol::machine::{ExtendedMachine, LogEntry};
+use protocol::record::{Generation, State, Tombstone, Watermark};
+use protocol::{
+    Batch, Command, CommandOutput, HolderId, Machine, Millis, Outcome, Record, RecordStore,
+    ShardPosition, Timestamp,
+};
 
 use super::super::record_store::{ApplyError, PendingRecords};
 use crate::runtime::failpoint::{Bug, is_planted};

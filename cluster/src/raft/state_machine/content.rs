@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use protocol::ShardPosition;
-use protocol::internal::machine::ExtendedMachine;
+use protocol::machine::ExtendedMachine;
 use tokio::sync::watch;
 
 use crate::meta::MetaState;

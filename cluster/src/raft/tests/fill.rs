@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use protocol::RecordName;
-use protocol::internal::{Record, RecordStore};
+use protocol::{Record, RecordName, RecordStore};
 
 use crate::raft::record_store::{PendingRecords, decode};
 use crate::storage::records::Records;

@@ -1,9 +1,8 @@
 //! Detects format changes without a version change, which would make nodes misread data. Swapping
 //! two enum variants with identical fields is not detected.
 
-use protocol::Millis;
-use protocol::internal::Record;
-use protocol::internal::machine::Directive;
+use protocol::machine::Directive;
+use protocol::{Millis, Record};
 use sha2::{Digest, Sha256};
 
 use super::formats;

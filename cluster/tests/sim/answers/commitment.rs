@@ -5,8 +5,7 @@ use std::time::Duration;
 use cluster::failpoint::Bug;
 use cluster::testing::simulation::Traffic::{Entries, IntegrityReports};
 use futures_util::future::join_all;
-use protocol::Fence;
-use protocol::internal::{Command, Outcome};
+use protocol::{Command, Fence, Outcome};
 use tokio::time::sleep;
 
 use super::assert_found;

@@ -3,14 +3,12 @@
 
 use std::time::Duration;
 
-use cluster::ShardId;
 use cluster::backup::{Backup, take};
 use cluster::failpoint::Bug;
-use cluster::internal::{RecordClient, SearchPage};
 use cluster::testing::simulation::Traffic::{Entries, Heartbeats};
+use cluster::{SearchPage, ShardId};
 use futures_util::future::try_join_all;
-use protocol::Millis;
-use protocol::internal::{Command, Outcome};
+use protocol::{Command, Millis, Outcome};
 use tokio::time::{Instant, sleep};
 
 use super::assert_found;
@@ -47,8 +45,7 @@ fn a_leader_lists_what_a_follower_has_granted() {
 
         let (machine, leader) = stage.world.process(LEADER).unwrap();
         let until = gateway::now() + Duration::from_secs(1);
-        let listed =
-            machine.spawn(async move { RecordClient(&leader).recent(None, 9, until).await });
+        let listed = machine.spawn(async move { leader.recent(None, 9, until).await });
         let lacks =
             |page: SearchPage| page.records.iter().all(|(listed, _)| *listed != name_of(&name));
         listed.await.unwrap().is_ok_and(lacks)

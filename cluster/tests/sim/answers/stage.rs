@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use cluster::internal::RecordClient;
 use cluster::testing::simulation::{Host, Traffic};
 use cluster::{Client, ShardId};
 use futures_util::future::join_all;
-use protocol::internal::{Command, CommandOutput, Outcome};
+use protocol::{Command, CommandOutput, Outcome};
 use tokio::time::sleep;
 
 use crate::gateway;
@@ -108,8 +107,7 @@ impl Stage {
     ) -> impl Future<Output = Option<CommandOutput>> + use<> {
         let (machine, client) = self.world.process(node).unwrap();
         let until = gateway::now() + timeout;
-        let decided =
-            machine.spawn(async move { RecordClient(&client).submit(command, until).await });
+        let decided = machine.spawn(async move { client.submit(command, until).await });
         async { decided.await.ok()?.ok() }
     }
 

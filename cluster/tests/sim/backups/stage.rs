@@ -6,12 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::backup::{BackupStatus, download, run_continuously};
-use cluster::internal::RecordClient;
 use cluster::testing::simulation::{DirectoryCopy, Host, Machine};
 use cluster::{Client, NodeId, Readiness};
-use protocol::internal::record::State;
-use protocol::internal::{Command, Outcome, Record};
-use protocol::{RecordName, Timestamp};
+use protocol::record::State;
+use protocol::{Command, Outcome, Record, RecordName, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::location::{Location, Visitor};
@@ -277,7 +275,7 @@ impl Stage {
 async fn complete(client: Client, name: Name) -> Option<Payment> {
     let submit = async |command| {
         let until = gateway::now() + Duration::from_secs(2);
-        Some(RecordClient(&client).submit(command, until).await.ok()?.outcome)
+        Some(client.submit(command, until).await.ok()?.outcome)
     };
     let claim = Command::Claim(claim(&client, &name, 0, 1).ok()?);
     let Outcome::Granted { grant, .. } = submit(claim).await? else { return None };

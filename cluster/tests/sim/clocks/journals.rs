@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use cluster::Clock;
-use protocol::internal::journal::Journal;
-use protocol::internal::stored::StoredRequest;
-use protocol::internal::{Command, Outcome};
-use protocol::{Millis, Timestamp};
+use protocol::journal::Journal;
+use protocol::stored::StoredRequest;
+use protocol::{Command, Millis, Outcome, Timestamp};
 
 use super::*;
 use crate::gateway::now;
@@ -106,7 +105,7 @@ async fn attempt(world: &World, key: &str, holder: u128) -> Journal {
                 StoredRequest { resume_for: Millis::from_secs(3600), ..Default::default() };
             claim.journal.as_mut()?.request = Some(stored);
             let deadline = now() + Duration::from_secs(2);
-            Some(RecordClient(&process).submit(Command::Claim(claim), deadline).await.ok()?.outcome)
+            Some(process.submit(Command::Claim(claim), deadline).await.ok()?.outcome)
         });
         if let Some(Outcome::Granted { journal, .. }) = outcome.await.unwrap() {
             return *journal.unwrap();
@@ -119,7 +118,7 @@ async fn attempt(world: &World, key: &str, holder: u128) -> Journal {
 async fn expect_stored(world: &World, key: &str) {
     let (machine, process) = world.process(0).unwrap();
     let name = name_of(&payment(key));
-    let read = async move { RecordClient(&process).read(&name, now() + TIMEOUT).await };
+    let read = async move { process.read(&name, now() + TIMEOUT).await };
     let found = machine.spawn(read).await.unwrap().unwrap();
     let record = found.record.unwrap();
     assert!(record.generation().unwrap().is_scheduled(found.basis.time), "{record:?}");

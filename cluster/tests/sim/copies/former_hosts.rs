@@ -4,10 +4,9 @@
 use std::time::Duration;
 
 use cluster::features::{RELEASE_0_8, RELEASE_0_9_OPERATIONS, SUPPORTED};
-use cluster::internal::RecordClient;
 use cluster::testing::simulation::Host;
 use cluster::{NodeId, Readiness};
-use protocol::internal::{Command, Outcome};
+use protocol::{Command, Outcome};
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
@@ -83,7 +82,7 @@ pub(super) async fn grant_keys_at(host: &Host) {
         for key in 0..8 {
             let name = Name { tenant: "acme", key: format!("second-{key}") };
             let command = Command::Claim(claim(&client, &name, 0, 1).unwrap());
-            let decided = RecordClient(&client).submit(command, gateway::now() + TIMEOUT).await;
+            let decided = client.submit(command, gateway::now() + TIMEOUT).await;
             assert!(matches!(decided.unwrap().outcome, Outcome::Granted { .. }));
         }
     });

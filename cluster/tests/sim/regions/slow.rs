@@ -1,9 +1,7 @@
 //! Links and disks that are slow instead of dead.
 
-use cluster::internal::{COMPLETION_TIMEOUT, ClaimError, ClaimOptions, RecordClient};
-use cluster::{Bottleneck, Client};
-use protocol::Millis;
-use protocol::internal::{Command, Outcome};
+use cluster::{Bottleneck, COMPLETION_TIMEOUT, ClaimError, ClaimOptions, Client};
+use protocol::{Command, Millis, Outcome};
 
 use super::*;
 use crate::gateway::{now, stored};
@@ -51,7 +49,7 @@ async fn submit_claim(
     let name = claim.name.clone();
     let deadline = now() + Duration::from_millis(3500);
     let options = ClaimOptions { claimant: None, may_repeat: false };
-    Ok((name, RecordClient(node).claim(claim, options, deadline).await?.outcome))
+    Ok((name, node.claim(claim, options, deadline).await?.outcome))
 }
 
 async fn pay(node: Client, key: u64, demand: Demand) -> Result<Duration, ClaimError> {
@@ -64,7 +62,7 @@ async fn pay(node: Client, key: u64, demand: Demand) -> Result<Duration, ClaimEr
     let began = Instant::now();
     loop {
         let deadline = now() + demand.completion_wait;
-        if let Ok(decided) = RecordClient(&node).submit(completion.clone(), deadline).await {
+        if let Ok(decided) = node.submit(completion.clone(), deadline).await {
             assert_eq!(decided.outcome, Outcome::Completed);
             return Ok(began.elapsed());
         }

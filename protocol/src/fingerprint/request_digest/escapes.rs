@@ -106,12 +106,12 @@ enum Form<'a> {
     Plain(Cow<'a, Notes>),
     WithEscapes(
         Cow<'a, Notes>,
-        #[serde(serialize_with = "crate::internal::envelope::since::<16, _, _>")] Cow<'a, Escapes>,
+        #[serde(serialize_with = "crate::envelope::since::<16, _, _>")] Cow<'a, Escapes>,
     ),
     WithContext(
         Cow<'a, Notes>,
         Option<Cow<'a, Escapes>>,
-        #[serde(serialize_with = "crate::internal::envelope::since::<18, _, _>")] Cow<'a, [u8]>,
+        #[serde(serialize_with = "crate::envelope::since::<18, _, _>")] Cow<'a, [u8]>,
     ),
 }
 

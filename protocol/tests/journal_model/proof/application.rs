@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::Timestamp;
-use protocol::internal::journal::{Access, Journal, StandIn};
-use protocol::internal::steps::{Report, Step};
+use protocol::journal::{Access, Journal, StandIn};
+use protocol::steps::{Report, Step};
 
 use super::{Rule, Run};
 

@@ -1,17 +1,15 @@
 //! The edge, the operator and the accidents around the application.
 
-use protocol::command::Grant;
-use protocol::internal::command::Verdict;
-use protocol::internal::journal::{
+use protocol::command::{Grant, Verdict};
+use protocol::journal::{
     Access, Database, Expectation, JournalClaim, Miss, Progress, Replacement, Sender, Stop,
     has_flag,
 };
-use protocol::internal::lineage::Handover;
-use protocol::internal::record::Generation;
-use protocol::internal::steps::Steering;
-use protocol::internal::{Command, Outcome, Record, ReleaseEvidence};
+use protocol::lineage::Handover;
+use protocol::record::Generation;
 use protocol::response::{StoredBody, StoredResponse};
-use protocol::{Millis, Timestamp};
+use protocol::steps::Steering;
+use protocol::{Command, Millis, Outcome, Record, ReleaseEvidence, Timestamp};
 
 use super::application::{Application, Code, Ending, Response, SHIPPED};
 use super::{Rule, Run};

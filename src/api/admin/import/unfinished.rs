@@ -1,13 +1,12 @@
 //! Lets an import finish what a restore has left open: a request that was unfinished in the backup,
 //! or a held key that an operator has completed without a body.
 
-use protocol::Fingerprint;
 use protocol::cause::Cause;
-use protocol::internal::command::{Import, Replay, Verdict};
-use protocol::internal::lineage::Handover;
-use protocol::internal::record::Generation;
-use protocol::internal::{Command, Outcome, Record, RequestDigest};
+use protocol::command::{Import, Replay, Verdict};
+use protocol::lineage::Handover;
+use protocol::record::Generation;
 use protocol::response::StoredBody;
+use protocol::{Command, Fingerprint, Outcome, Record, RequestDigest};
 
 use crate::api::admin::Call;
 use crate::problem::Problem;

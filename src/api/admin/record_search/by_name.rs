@@ -8,11 +8,9 @@ use std::collections::{BTreeSet, HashSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster::internal::RecordClient;
-use cluster::{ShardId, SubmitError};
+use cluster::{Client, ShardId, SubmitError};
 use futures_util::future::try_join_all;
-use protocol::internal::Record;
-use protocol::{IdempotencyKey, RecordName, Scope};
+use protocol::{IdempotencyKey, Record, RecordName, Scope};
 
 use crate::api::admin::record_filter::ListQuery;
 use crate::config::Policy;
@@ -44,8 +42,7 @@ pub(super) async fn find(
         return Ok(Named::default());
     };
 
-    let client = RecordClient(client);
-    let shards = client.shards().into_iter().map(|shard| stored_scopes(client, shard, deadline));
+    let shards = client.shards().map(|shard| stored_scopes(client, shard, deadline));
     let stored = try_join_all(shards).await?;
     let has_all_scopes = stored.iter().all(|(_, are_all)| *are_all);
     let mut scopes: HashSet<_> = stored.into_iter().flat_map(|(scopes, _)| scopes).collect();
@@ -77,7 +74,7 @@ pub(super) async fn find(
 
 /// Returns `name` if its shard's leader has such a record. Writes nothing.
 async fn if_stored(
-    client: RecordClient<'_>,
+    client: &Client,
     name: RecordName,
     deadline: Instant,
 ) -> Result<Option<RecordName>, SubmitError> {
@@ -103,7 +100,7 @@ fn natural_key(policy: &Policy, text: &str) -> Option<RecordKey> {
 
 /// The first scopes of a shard, and whether it has no others.
 async fn stored_scopes(
-    client: RecordClient<'_>,
+    client: &Client,
     shard: ShardId,
     deadline: Instant,
 ) -> Result<(Vec<Scope>, bool), SubmitError> {

@@ -5,7 +5,6 @@ use cluster::features::{BASELINE, RELEASE_0_10, SUPPORTED};
 use cluster::meta::{Change, Member, MemberState, Meta, PolicyDocument};
 
 use super::*;
-use crate::service::backend::ClusterAdmin;
 
 fn metadata(version: u64, text: &str, nodes: &[u64]) -> Meta {
     let member = |id: &u64| {

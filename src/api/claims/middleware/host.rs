@@ -14,9 +14,8 @@ use futures_util::future::try_join;
 use http::HeaderValue;
 use http::header::HOST;
 use http::uri::Authority;
-use protocol::internal::Record;
-use protocol::internal::decide::{RecordStatus, standing};
-use protocol::{Millis, RecordName};
+use protocol::decide::{RecordStatus, standing};
+use protocol::{Millis, Record, RecordName};
 
 use super::routing::Routing;
 use crate::api::Api;

@@ -7,7 +7,7 @@ use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, request, response};
 use http_body_util::BodyExt;
 use protocol::command::Grant;
-use protocol::internal::journal::Expectation;
+use protocol::journal::Expectation;
 use protocol::{RecordName, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -10,8 +10,7 @@ use std::sync::Arc;
 use cluster::features::FRAMEWORK_ROUTES;
 use futures_util::future::try_join_all;
 use http::Uri;
-use protocol::RecordName;
-use protocol::internal::Record;
+use protocol::{Record, RecordName};
 use serde::Deserialize;
 use utoipa::IntoParams;
 

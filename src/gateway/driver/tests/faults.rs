@@ -2,10 +2,9 @@
 
 use cluster::SubmitError;
 use protocol::cause::Cause;
-use protocol::internal::command::{Grant, Outcome, Verdict};
-use protocol::internal::lineage::Handover;
-use protocol::internal::record::Retention;
-use protocol::record::OnUnknown;
+use protocol::command::{Grant, Outcome, Verdict};
+use protocol::lineage::Handover;
+use protocol::record::{OnUnknown, Retention};
 use protocol::response::{StoredBody, StoredResponse};
 
 use super::*;

@@ -3,7 +3,7 @@
 use axum::response::Response;
 use http::header::SET_COOKIE;
 use http::{HeaderMap, Method, response};
-use protocol::internal::Claim;
+use protocol::Claim;
 
 use super::Advisor;
 use crate::config::Rotation;

@@ -1,7 +1,7 @@
 //! The kinds of commands that tests count or hold back, and the faults that they inject.
 
 use cluster::SubmitError;
-use protocol::internal::Command;
+use protocol::Command;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {

@@ -1,33 +1,27 @@
 //! A backend with the real state machine, in-memory records, injected faults and its own clock.
 
+mod admin;
 mod watching;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use cluster::features::{BASELINE, FeatureStatus};
-use cluster::internal::RecordLookup;
-use cluster::meta::{Change, MemberState, Meta, Placement, Refusal};
-use cluster::{
-    MemberStatus, NodeId, NodeStatus, Peer, Readiness, ReplicaStatus, ShardDigest, ShardId,
-    ShardStatus, SubmitError, TransferError,
+use cluster::meta::{Change, Meta};
+use cluster::{ClusterTime, RecordLookup, SearchPage, SubmitError};
+use protocol::naming::{NameStatus, Qualifier};
+use protocol::{
+    Claim, Command, CommandOutput, Millis, Outcome, RecordName, ShardPosition, Timestamp,
 };
-use protocol::command::ShardCommand;
-use protocol::internal::{Command, CommandOutput};
-use protocol::naming::Qualifier;
-use protocol::{Millis, RecordName, ShardPosition, Timestamp};
-
 use tokio::sync::{Barrier, watch};
 
-use super::{Double, Fault, Kind, MemoryShard, current};
-use crate::service::backend::{self, ClaimStore, Clock, ClusterAdmin, Store};
+use super::{Fault, Kind, MemoryShard};
+use crate::config::Policy;
+use crate::service::backend::Store;
+use crate::service::encryption::Encryption;
 
 /// The wall clock's reading when a test begins: 2023-11-14T22:13:20Z.
 const START: Timestamp = Timestamp::from_millis(1_700_000_000_000);
-
-/// The delay before a metadata change reaches this process.
-const PROPAGATION_DELAY: Duration = Duration::from_millis(20);
 
 /// The in-memory backend. Clones share state.
 #[derive(Clone)]
@@ -35,6 +29,7 @@ pub(crate) struct MemoryBackend {
     state: Arc<Mutex<State>>,
     /// When its clock began to run. Otherwise, only [`Self::advance`] moves it.
     started: Option<Instant>,
+    qualifier: Option<Qualifier>,
     /// The kinds of commands that are blocked.
     held: watch::Sender<Vec<Kind>>,
     /// Changes when a command arrives, and when it is decided.
@@ -77,6 +72,7 @@ impl Default for MemoryBackend {
         Self {
             state: Arc::new(Mutex::new(state)),
             started: None,
+            qualifier: None,
             held: watch::Sender::default(),
             progress: watch::Sender::default(),
         }
@@ -89,23 +85,17 @@ impl MemoryBackend {
         Self { started: Some(Instant::now()), ..Self::default() }
     }
 
-    /// Like [`Self::running`], for a gateway that reaches it only through the released traits.
-    pub(crate) fn released() -> Self {
-        let backend = Self::running();
-        backend.set_feature_version(BASELINE);
-        backend
-    }
-
-    pub(crate) fn is_released(&self) -> bool {
-        self.state().shard.feature_version == BASELINE
-    }
-
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
 
     pub(crate) fn store(&self) -> Store {
-        current(self)
+        Store::Memory(self.clone())
+    }
+
+    /// This backend for one record, whose claims and imports carry `qualifier`.
+    pub(crate) fn qualified(&self, qualifier: Qualifier) -> Self {
+        Self { qualifier: Some(qualifier), ..self.clone() }
     }
 
     pub(crate) fn advance(&self, span: Millis) {
@@ -178,19 +168,30 @@ impl MemoryBackend {
     }
 }
 
-impl Clock for MemoryBackend {
-    fn wall(&self) -> Timestamp {
+/// The calls of [`Store`].
+impl MemoryBackend {
+    pub(crate) fn wall(&self) -> Timestamp {
         let elapsed = self.started.map(|started| started.elapsed()).unwrap_or_default();
         self.state().now.plus(Millis::new(elapsed.as_millis().try_into().unwrap()))
     }
 
-    fn boot(&self) -> Duration {
+    pub(crate) fn boot(&self) -> Duration {
         self.wall().since(Timestamp::ZERO).to_std()
     }
-}
 
-impl Double for MemoryBackend {
-    fn with_shard<T>(&self, work: impl FnOnce(&mut MemoryShard) -> T) -> T {
+    pub(crate) fn time(&self) -> Timestamp {
+        self.wall()
+    }
+
+    pub(crate) fn cluster_time(&self) -> ClusterTime {
+        self.wall().into()
+    }
+
+    pub(crate) fn feature_version(&self) -> u16 {
+        self.state().shard.feature_version
+    }
+
+    pub(crate) fn with_shard<T>(&self, work: impl FnOnce(&mut MemoryShard) -> T) -> T {
         work(&mut self.state().shard)
     }
 
@@ -198,7 +199,6 @@ impl Double for MemoryBackend {
         &self,
         command: Command,
         qualifier: Option<Qualifier>,
-        _: Instant,
     ) -> Result<CommandOutput, SubmitError> {
         let kind = Kind::of(&command);
         self.state().log.push(kind);
@@ -226,7 +226,7 @@ impl Double for MemoryBackend {
         decided
     }
 
-    fn look_up(&self, name: &RecordName) -> Result<RecordLookup, SubmitError> {
+    pub(crate) fn look_up(&self, name: &RecordName) -> Result<RecordLookup, SubmitError> {
         let now = self.wall();
         let mut state = self.state();
         if state.reads_fail {
@@ -242,41 +242,79 @@ impl Double for MemoryBackend {
         Ok(shard.look_up(name, now))
     }
 
-    fn admin(&self) -> Option<&dyn backend::CustomAdmin> {
-        Some(self)
-    }
-}
-
-impl ClaimStore for MemoryBackend {
-    async fn submit(
+    pub(crate) async fn submit(
         &self,
-        command: protocol::Command,
-        deadline: Instant,
-    ) -> Result<protocol::CommandOutput, SubmitError> {
-        self.commit(command.into(), None, deadline).await.map(Into::into)
+        command: Command,
+        _: Instant,
+    ) -> Result<CommandOutput, SubmitError> {
+        let qualifier = match command {
+            Command::Claim(_) | Command::Import(_) | Command::Expire { .. } => self.qualifier,
+            Command::Resolve { .. } if self.store().stores_annex() => Some(Qualifier::KeepDetails),
+            _ => None,
+        };
+        let output = self.commit(command, qualifier).await?;
+        match output.outcome {
+            Outcome::OtherNaming { .. } => Err(SubmitError::ConfigMismatch),
+            _ => Ok(output),
+        }
     }
 
-    async fn submit_or_repeat(
-        &self,
-        claim: protocol::Claim,
-        until: Instant,
-    ) -> Result<protocol::CommandOutput, SubmitError> {
-        self.submit(protocol::Command::Claim(claim), until).await
-    }
-
-    fn answer_applied(&self, _: &protocol::Claim) -> Option<protocol::CommandOutput> {
+    pub(crate) async fn replay_local(&self, _: &Claim) -> Option<CommandOutput> {
         None
     }
 
-    async fn read(
+    pub(crate) async fn read(
         &self,
         name: &RecordName,
         _: Instant,
-    ) -> Result<cluster::RecordLookup, SubmitError> {
-        self.look_up(name).map(Into::into)
+    ) -> Result<RecordLookup, SubmitError> {
+        self.look_up(name)
     }
 
-    fn seen(&self, _: &RecordName) -> Result<ShardPosition, SubmitError> {
+    pub(crate) async fn name_status(
+        &self,
+        name: &RecordName,
+        _: u64,
+        _: bool,
+        _: Instant,
+    ) -> Result<NameStatus, SubmitError> {
+        let record = self.look_up(name)?.record;
+        Ok(NameStatus::of(record.as_ref(), self.state().shard.machine.last_fence()))
+    }
+
+    pub(crate) fn scheduled(&self) -> SearchPage {
+        let state = self.state();
+        let scheduled = state.shard.records.iter().filter(|(_, record)| record.awaits_attempt());
+        let mut page = SearchPage::default();
+        page.records = scheduled.map(|(name, record)| (name.clone(), record.clone())).collect();
+        page
+    }
+
+    pub(crate) fn missing_key(&self, policy: &Policy) -> Option<String> {
+        Encryption::default().mismatch(policy.encryption)
+    }
+
+    pub(crate) fn stored_name(&self, name: &RecordName) -> Result<RecordName, SubmitError> {
+        Ok(name.clone())
+    }
+
+    pub(crate) async fn listed_name(
+        &self,
+        name: &RecordName,
+        _: Instant,
+    ) -> Result<RecordName, SubmitError> {
+        Ok(name.clone())
+    }
+
+    pub(crate) fn possible_names(&self, name: &RecordName) -> Vec<RecordName> {
+        vec![name.clone()]
+    }
+
+    pub(crate) fn hides_keys(&self) -> bool {
+        false
+    }
+
+    pub(crate) fn seen(&self, _: &RecordName) -> Result<ShardPosition, SubmitError> {
         let now = self.wall();
         let state = self.state();
         let index = if state.index_forgotten { 0 } else { state.shard.index };
@@ -284,145 +322,11 @@ impl ClaimStore for MemoryBackend {
         state.clock_trusted.then_some(position).ok_or(SubmitError::ClockNotTrusted)
     }
 
-    fn outline_secret(&self) -> [u8; 32] {
+    pub(crate) fn outline_secret(&self) -> [u8; 32] {
         [7; 32]
     }
 
-    fn stores_details(&self) -> bool {
-        !self.is_released()
-    }
-
-    async fn credential_key(&self) -> Result<[u8; 32], crate::problem::Problem> {
+    pub(crate) async fn credential_key(&self) -> Result<[u8; 32], crate::problem::Problem> {
         Ok([9; 32])
-    }
-}
-
-impl ClusterAdmin for MemoryBackend {
-    async fn unsettled(
-        &self,
-        after: Option<(Timestamp, RecordName)>,
-        limit: usize,
-        _: Instant,
-    ) -> Result<Vec<cluster::IndeterminateRecord>, SubmitError> {
-        Ok(self
-            .with_shard(|it| it.indeterminate(after, limit))
-            .into_iter()
-            .map(Into::into)
-            .collect())
-    }
-
-    fn readiness(&self) -> Readiness {
-        match self.state().clock_trusted {
-            true => Readiness::Ready,
-            false => Readiness::NotReady("the clock is not trusted".to_owned()),
-        }
-    }
-
-    /// Three nodes, the last unreachable, and two shards, the first without a leader.
-    fn status(&self) -> NodeStatus {
-        let member = |id: u64, region: &str| MemberStatus {
-            peer: Peer {
-                id: NodeId(id),
-                addr: ([127, 0, 0, 1], 7100 + id as u16).into(),
-                region: region.to_owned(),
-            },
-            connected: id < 3,
-            fit: id < 3,
-            standing: MemberState::Active,
-        };
-        let shard = |shard: u16, leader: Option<u64>| ShardStatus {
-            shard: ShardId(shard),
-            leader: leader.map(NodeId),
-            replica: Some(ReplicaStatus {
-                term: 4,
-                last_index: 30,
-                applied_index: 29,
-                purged_index: 7,
-            }),
-            placement: Placement { replicas: vec![NodeId(1), NodeId(2), NodeId(3)], next: None },
-        };
-        NodeStatus {
-            id: Some(NodeId(1)),
-            shards: vec![shard(0, None), shard(1, Some(2))],
-            clock_offset_ms: Some(-3),
-            clock_trusted: true,
-            members: vec![member(1, "eu"), member(2, "us"), member(3, "ap")],
-        }
-    }
-
-    async fn digest(&self, shard: ShardId) -> Result<Option<ShardDigest>, SubmitError> {
-        let inner = self.state();
-        if !inner.clock_trusted {
-            return Err(SubmitError::Stopping);
-        }
-        let digest = ShardDigest { applied_index: inner.shard.index, digest: [0xab; 32] };
-        Ok((shard == ShardId(0)).then_some(digest))
-    }
-
-    /// Only a transfer to node 2 succeeds; each other node yields a different error.
-    async fn transfer(&self, shard: ShardId, to: NodeId) -> Result<(), TransferError> {
-        match (shard.0, to.0) {
-            (0 | 1, 2) => Ok(()),
-            (0 | 1, 1) => Err(TransferError::NotLeader),
-            (0 | 1, 3) => Err(TransferError::Behind),
-            (0 | 1, 4) => Err(TransferError::NotElected),
-            (0 | 1, 5) => Err(TransferError::UnderWay),
-            (0 | 1, _) => Err(TransferError::NoReplica),
-            _ => Err(TransferError::NoShard),
-        }
-    }
-
-    fn features(&self) -> FeatureStatus {
-        let mut features = FeatureStatus::default();
-        features.active = self.with_shard(|it| it.feature_version);
-        features
-    }
-
-    fn meta(&self) -> watch::Receiver<Arc<Meta>> {
-        self.state().known.subscribe()
-    }
-
-    /// Records the change. The latest metadata propagates after a delay, even on rejection.
-    async fn change(
-        &self,
-        base: u64,
-        change: Change,
-        _: Instant,
-    ) -> Result<Result<u64, Refusal>, SubmitError> {
-        let mut state = self.state();
-        let metadata = state.metadata.clone().ok_or(SubmitError::NoLeader)?;
-        if base != metadata.version {
-            let version = metadata.version;
-            state.known.send_replace(Arc::new(metadata));
-            return Ok(Err(Refusal::Stale(version)));
-        }
-        state.changes.push((base, change));
-        let (known, next) = (state.known.clone(), Arc::new(Meta { version: base + 1, ..metadata }));
-        tokio::spawn(async move {
-            tokio::time::sleep(PROPAGATION_DELAY).await;
-            known.send_replace(next);
-        });
-        Ok(Ok(base + 1))
-    }
-
-    async fn drive(&self) -> std::convert::Infallible {
-        std::future::pending().await
-    }
-
-    async fn order(
-        &self,
-        _: ShardId,
-        _: ShardCommand,
-        _: Instant,
-    ) -> Result<ShardPosition, SubmitError> {
-        Err(SubmitError::NoLeader)
-    }
-
-    async fn operations(
-        &self,
-        _: ShardId,
-        _: Instant,
-    ) -> Result<BTreeSet<(String, String)>, SubmitError> {
-        Err(SubmitError::NoLeader)
     }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::meta::PolicyDocument;
-use protocol::internal::{Command, Outcome};
+use protocol::{Command, Outcome};
 
-use super::{Double, MemoryBackend};
+use super::MemoryBackend;
 use crate::auth::tenant::Identity;
 use crate::config::naming::{NamingHistory, PolicyChange, Precedents};
 use crate::config::{Mode, Policy};

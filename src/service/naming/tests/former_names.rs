@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use protocol::ReleaseEvidence;
 use protocol::cause::Cause;
-use protocol::command::Grant;
-use protocol::internal::ReleaseEvidence;
-use protocol::internal::command::Verdict;
-use protocol::internal::lineage::Handover;
+use protocol::command::{Grant, Verdict};
+use protocol::lineage::Handover;
 use protocol::naming::Qualifier;
 
 use super::*;

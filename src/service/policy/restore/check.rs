@@ -4,11 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use cluster::meta::{Meta, PlacementError, PolicyDocument};
-use protocol::decide::RecordStatus;
-use protocol::internal::Record;
-use protocol::internal::decide::standing;
-use protocol::internal::record::OnUnknown;
-use protocol::{RecordName, Timestamp};
+use protocol::decide::{RecordStatus, standing};
+use protocol::record::OnUnknown;
+use protocol::{Record, RecordName, Timestamp};
 
 use super::homes::{Regions, RestoredHomes};
 use super::{PolicyChoice, RestoreError, installation, policies};

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ::cluster::backup::Backup;
-use ::cluster::{Client, Remote, RemoteConfig, ScanCursor, ShardId, SystemClock};
+use ::cluster::{Client, Remote, RemoteConfig, ScanCursor, SystemClock};
 use oncegate::config::Process;
 use protocol::command::Grant;
 use protocol::record::{Generation, State};
@@ -55,7 +54,7 @@ fn response(record: &Record) -> StoredResponse {
     revisions[0].response.clone()
 }
 
-/// Completes a record through the released Rust call, which stores the format of 0.7.0.
+/// Completes a record without compression, as every feature version before 12 stores it.
 async fn complete_unpacked(
     client: &Client,
     found: &(RecordName, Record),
@@ -100,7 +99,7 @@ fn encrypted_response_is_stored_small_and_uses_its_whole_size_of_a_quota() {
 }
 
 #[test]
-fn released_rust_calls_return_original_bodies_in_bounded_pages() {
+fn scan_returns_original_bodies_in_bounded_pages() {
     run(async {
         let upstream = Upstream::start().await;
         let cluster = unencrypted(&upstream).await;
@@ -117,36 +116,9 @@ fn released_rust_calls_return_original_bodies_in_bounded_pages() {
         let pages = pages(client).await;
         assert!(pages.iter().all(|page| page.len() <= 8));
         let found = pages.concat();
-        let (name, record) = &found[29];
+        let (_, record) = &found[29];
         assert!(response(record).body == StoredBody::Whole(json!(result).to_string().into()));
-        assert!(client.read(name, soon()).await.unwrap().record.as_ref() == Some(record));
-        assert!(
-            complete_unpacked(client, &found[29], response(record)).await == Outcome::Completed
-        );
-
-        let Generation { holder, print, lease, terms, token, operation, .. } =
-            generation(record).clone();
-        let retry = protocol::Claim {
-            name: name.clone(),
-            operation,
-            holder: holder.unwrap(),
-            seen: client.seen(name).unwrap(),
-            print,
-            lease,
-            terms,
-            naming: client.meta().borrow().policy.as_ref().unwrap().naming,
-            token,
-        };
-        let outcome = client.submit_or_repeat(retry, soon()).await.unwrap().outcome;
-        assert!(matches!(outcome, Outcome::Replay(replay) if replay.response == response(record)));
-
         assert!(backup_bytes(&cluster).await < 50_000);
-        let backup = Backup::open(&cluster.folder.path().join("backup")).unwrap();
-        let mut is_in_backup = false;
-        for shard in (0..3).map(ShardId) {
-            backup.for_each_record(shard, |_, copy| is_in_backup |= copy == record).unwrap();
-        }
-        assert!(is_in_backup);
         remote.stop().await;
     });
 }

@@ -1,6 +1,6 @@
 //! A restart or a switchover raises PostgreSQL's timeline, and must need nobody.
 
-use protocol::internal::journal::parameter;
+use protocol::journal::parameter;
 use serde_json::json;
 
 use super::repairs::with_report;

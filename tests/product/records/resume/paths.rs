@@ -1,6 +1,6 @@
 //! Which attempts take the ordinary path, and what their unmarked responses mean.
 
-use protocol::internal::journal::parameter;
+use protocol::journal::parameter;
 
 use super::repairs::{change, charged, records, with_report};
 use super::required::{

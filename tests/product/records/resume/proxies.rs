@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use protocol::internal::journal::{PREFIX, parameter};
+use protocol::journal::{PREFIX, parameter};
 
 use super::required::{ALWAYS, REQUIRED, entry};
 use super::*;

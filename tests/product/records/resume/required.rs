@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use protocol::internal::journal::parameter;
+use protocol::journal::parameter;
 use serde_json::json;
 
 use super::claims::{ANONYMOUS, call, complete_http, marker, response};

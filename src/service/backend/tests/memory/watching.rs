@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use protocol::RecordName;
-use protocol::internal::Record;
+use protocol::{Record, RecordName};
 use tokio::time::timeout;
 
 use super::MemoryBackend;
-use crate::service::backend::tests::{Double, Kind};
+use crate::service::backend::tests::Kind;
 
 /// How long a test waits for what should happen at once.
 const TIMEOUT: Duration = Duration::from_secs(10);

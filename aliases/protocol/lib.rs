@@ -1,3 +1,0 @@
-//! Re-exports `oncegate-protocol` under its package name of release 0.1.0.
-
-pub use renamed::*;

@@ -1,0 +1,332 @@
+//! Conversions between the untagged types (`old`) and those that the product runs (`new`).
+//!
+//! A field that an untagged type lacks takes its default in one direction, and is dropped in the
+//! other. [`to_untagged`] detects such a loss, so the cluster never drops a stored field.
+
+use super::extension::Extension;
+use crate::ReleaseEvidence;
+use crate::cause::Cause;
+
+mod old {
+    pub(super) use crate::untagged::{RequestDigest, annex::*, command::*, record::*};
+}
+
+mod new {
+    pub(super) use crate::{annex::*, command::*, machine::*, record::*};
+}
+
+/// The untagged `Command` has no variant for this command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NoUntaggedForm;
+
+/// Returns the untagged form of `value`, or `None` if that form would lose a part of it.
+pub fn to_untagged<T, L>(value: &T) -> Option<L>
+where
+    T: Clone + PartialEq + From<L>,
+    L: Clone + TryFrom<T>,
+{
+    L::try_from(value.clone()).ok().filter(|untagged| T::from(untagged.clone()) == *value)
+}
+
+impl new::Command {
+    /// Like [`to_untagged`], but drops the evidence of a release, on which no decision depends.
+    pub fn to_untagged(&self) -> Option<old::Command> {
+        let mut command = self.clone();
+        if let Self::Release { evidence, .. }
+        | Self::Resolve { verdict: new::Verdict::Released(evidence), .. } = &mut command
+        {
+            *evidence = ReleaseEvidence::Unstated;
+        }
+        to_untagged(&command)
+    }
+}
+
+/// Builds `Self` from the listed fields of `$from`, and from the other fields as they are written.
+macro_rules! fields {
+    ($from:ident => [$($field:ident),*] $($other:tt)*) => {
+        Self { $($field: $from.$field.into(),)* $($other)* }
+    };
+}
+
+/// Converts the listed variants field by field, and the others with the match arms that follow. A
+/// field that only the target has is listed after a semicolon, and takes its default.
+macro_rules! variants {
+    ($value:expr, $from:ty => $to:ty, [
+        $($name:ident $(($inner:ident))? $({ $($field:ident),* $(; $($added:ident),*)? })?),*
+    ] $({ $($arms:tt)* })?) => {{
+        type Source = $from;
+        type Target = $to;
+        match $value {
+            $(Source::$name $(($inner))? $({ $($field,)* .. })? => Target::$name
+                $(($inner.into()))?
+                $({ $($field: $field.into(),)* $($($added: Default::default(),)*)? })?,)*
+            $($($arms)*)?
+        }
+    }};
+}
+
+/// Converts a struct in both directions. Fields after a semicolon exist only in the current type.
+macro_rules! both_ways {
+    ($name:ident: $($field:ident),* $(; $($added:ident),*)?) => {
+        impl From<old::$name> for new::$name {
+            fn from(it: old::$name) -> Self {
+                fields!(it => [$($field),*] $($($added: Default::default(),)*)?)
+            }
+        }
+
+        impl From<new::$name> for old::$name {
+            fn from(it: new::$name) -> Self {
+                fields!(it => [$($field),*])
+            }
+        }
+    };
+}
+
+fn boxed<A, B: From<A>>(value: A) -> Box<B> {
+    Box::new(value.into())
+}
+
+fn all<A, B: From<A>>(values: Vec<A>) -> Vec<B> {
+    values.into_iter().map(B::from).collect()
+}
+
+both_ways!(Tombstone: watermark, keep_until, history);
+both_ways!(RecordPolicy: retention, on_unknown, max_execution; expires_unknown);
+both_ways!(CommandOutput: outcome, basis);
+
+impl From<old::Verdict> for new::Verdict {
+    fn from(it: old::Verdict) -> Self {
+        variants!(it, old::Verdict => new::Verdict, [Completed(response)] {
+            old::Verdict::Released => Self::Released(ReleaseEvidence::Unstated),
+        })
+    }
+}
+
+impl From<new::Verdict> for old::Verdict {
+    fn from(it: new::Verdict) -> Self {
+        variants!(it, new::Verdict => old::Verdict, [Completed(response)] {
+            new::Verdict::Released(_) => Self::Released,
+        })
+    }
+}
+
+impl From<old::Record> for new::Record {
+    fn from(it: old::Record) -> Self {
+        match it {
+            old::Record::Live(generation) => Self::Live(boxed(*generation)),
+            old::Record::Tombstone(tombstone) => Self::Tombstone(tombstone.into()),
+        }
+    }
+}
+
+impl From<new::Record> for old::Record {
+    fn from(it: new::Record) -> Self {
+        match it {
+            new::Record::Live(generation) => Self::Live(boxed(*generation)),
+            new::Record::Tombstone(tombstone) => Self::Tombstone(tombstone.into()),
+        }
+    }
+}
+
+impl From<old::Trail> for new::Trail {
+    fn from(it: old::Trail) -> Self {
+        fields!(it => [indeterminate_since, lookup, lookups, may_be_pending]
+            outlasts_quarantine: false, listens_for: Default::default())
+    }
+}
+
+impl old::Trail {
+    fn of(it: &new::Trail, release: Option<new::Release>) -> Self {
+        fields!(it => [indeterminate_since, lookup, lookups, may_be_pending] release)
+    }
+}
+
+impl From<old::Generation> for new::Generation {
+    fn from(it: old::Generation) -> Self {
+        let (provisional, cause) = (it.print.is_provisional(), it.print.cause());
+        let old::Annex { terms, trail, .. } = it.print.annex().cloned().unwrap_or_default();
+        fields!(it => [
+                id, fence, token, holder, print, terms, first_granted_at, granted_at, lease,
+                attempts, tainted, operation, state, history
+            ]
+            search_terms: terms,
+            provisional,
+            cause,
+            lineage: None,
+            stored: None,
+            clock_lag: crate::Millis::ZERO,
+            journal: None,
+            release: trail.as_ref().and_then(|trail| trail.release),
+            trail: trail.map(|trail| boxed(*trail)),
+        )
+    }
+}
+
+impl From<new::Generation> for old::Generation {
+    fn from(it: new::Generation) -> Self {
+        let trail = it.trail.map(|trail| Box::new(old::Trail::of(&trail, it.release)));
+        let annex = old::Annex { terms: it.search_terms, quarantine: None, trail };
+        let mut print = packed(it.print.into(), it.provisional, annex);
+        if let Some(cause) = it.cause {
+            print.set_cause(cause);
+        }
+        fields!(it => [
+            id, fence, token, holder, terms, first_granted_at, granted_at, lease, attempts,
+            tainted, operation, state, history
+        ] print)
+    }
+}
+
+impl From<old::Claim> for new::Claim {
+    fn from(it: old::Claim) -> Self {
+        fields!(it => [name, operation, holder, seen, lease, terms, naming, token]
+            search_terms: it.print.search_terms().to_vec(),
+            provisional: it.print.is_provisional(),
+            quarantine: it.print.quarantine_rule(),
+            keeps_attempts: false,
+            journal: None,
+            lookup_max_age: None,
+            print: it.print.into(),
+        )
+    }
+}
+
+impl From<new::Claim> for old::Claim {
+    fn from(it: new::Claim) -> Self {
+        let annex = old::Annex { terms: it.search_terms, quarantine: it.quarantine, trail: None };
+        let print = packed(it.print.into(), it.provisional, annex);
+        fields!(it => [name, operation, holder, seen, lease, terms, naming, token] print)
+    }
+}
+
+impl From<old::Import> for new::Import {
+    fn from(it: old::Import) -> Self {
+        fields!(it => [name, operation, terms, response, retain_until, token]
+            search_terms: it.print.search_terms().to_vec(),
+            print: it.print.into(),
+        )
+    }
+}
+
+impl From<new::Import> for old::Import {
+    fn from(it: new::Import) -> Self {
+        let annex = old::Annex { terms: it.search_terms, quarantine: None, trail: None };
+        let print = packed(it.print.into(), false, annex);
+        fields!(it => [name, operation, terms, response, retain_until, token] print)
+    }
+}
+
+/// Stores the fields of feature version 7 inside a digest, where that version expects them.
+fn packed(
+    mut digest: old::RequestDigest,
+    provisional: bool,
+    annex: old::Annex,
+) -> old::RequestDigest {
+    digest.set_provisional(provisional);
+    if annex != old::Annex::default() {
+        digest.update_annex(|stored| *stored = annex);
+    }
+    digest
+}
+
+impl From<old::Command> for new::Command {
+    fn from(command: old::Command) -> Self {
+        if let Some(extension) = command.extension() {
+            let name = command.name().clone();
+            return match extension {
+                Extension::Unknown { grant, cause } => Self::Unknown { name, grant, cause },
+                Extension::Erase { generation } => Self::Erase { name, generation },
+                Extension::Withdraw { token } => Self::Withdraw { name, token },
+            };
+        }
+        variants!(command, old::Command => new::Command, [
+            Claim(claim), Renew { name, grant, lease }, Complete { name, grant, response },
+            Resolve { name, fence, verdict, by, reason, force; handover },
+            Forget { name, fence }, Revise { name, generation, operation, response },
+            Expire { name }
+        ] {
+            old::Command::Release { name, grant } => {
+                Self::Release { name, grant, evidence: ReleaseEvidence::Unstated }
+            }
+            old::Command::Unknown { name, grant } => {
+                Self::Unknown { name, grant, cause: Cause::Reported }
+            }
+            old::Command::Import(it) => Self::Import(boxed(*it)),
+            old::Command::Restore { name, record } => {
+                Self::Restore { name, record: boxed(*record) }
+            }
+        })
+    }
+}
+
+impl TryFrom<new::Command> for old::Command {
+    type Error = NoUntaggedForm;
+
+    fn try_from(command: new::Command) -> Result<Self, NoUntaggedForm> {
+        Ok(variants!(command, new::Command => old::Command, [
+            Claim(claim), Renew { name, grant, lease }, Complete { name, grant, response },
+            Release { name, grant }, Resolve { name, fence, verdict, by, reason, force },
+            Forget { name, fence }, Revise { name, generation, operation, response },
+            Expire { name }
+        ] {
+            new::Command::Unknown { name, grant, cause, .. } => match cause {
+                Cause::Reported => Self::Unknown { name, grant },
+                _ => Self::unknown_because(name, grant, cause),
+            },
+            new::Command::Report { .. } | new::Command::Correct { .. } => return Err(NoUntaggedForm),
+            new::Command::Steer { .. } | new::Command::Postpone { .. } => return Err(NoUntaggedForm),
+            new::Command::Erase { name, generation } => Self::erase(name, generation),
+            new::Command::Withdraw { name, token } => Self::withdraw(name, token),
+            new::Command::NoteAnswer { .. } | new::Command::Miss { .. } => return Err(NoUntaggedForm),
+            new::Command::Listen { .. } => return Err(NoUntaggedForm),
+            new::Command::Import(it) => Self::Import(boxed(*it)),
+            new::Command::Restore { name, record } => {
+                Self::Restore { name, record: boxed(*record) }
+            }
+        }))
+    }
+}
+
+impl From<old::Batch> for new::Batch {
+    fn from(it: old::Batch) -> Self {
+        fields!(it => [at, order] commands: all(it.commands))
+    }
+}
+
+impl From<old::LogEntry> for new::LogEntry {
+    fn from(it: old::LogEntry) -> Self {
+        fields!(it => [batch, directives])
+    }
+}
+
+impl From<old::Outcome> for new::Outcome {
+    fn from(outcome: old::Outcome) -> Self {
+        variants!(outcome, old::Outcome => new::Outcome, [
+            Granted { grant, generation, attempt_no, lease_until; journal },
+            InProgress { lease_until },
+            OtherOperation, Spent { grant }, Superseded, OtherNaming { naming }, Restoring,
+            Indeterminate, Forgetting { until }, Replay(replay), Renewed { lease_until },
+            Completed, Released, Unknown { takeover }, Resolved { fence }, Forgotten { until },
+            Revised { revision }, Conflict, Kept, Nothing, Expired
+        ] {
+            old::Outcome::Reused { stored } => Self::Reused { stored: boxed(*stored) },
+            old::Outcome::Stale { record } => Self::Stale { record: record.map(|it| boxed(*it)) },
+        })
+    }
+}
+
+impl From<new::Outcome> for old::Outcome {
+    fn from(outcome: new::Outcome) -> Self {
+        variants!(outcome, new::Outcome => old::Outcome, [
+            Granted { grant, generation, attempt_no, lease_until }, InProgress { lease_until },
+            OtherOperation, Spent { grant }, Superseded, OtherNaming { naming }, Restoring,
+            Indeterminate, Forgetting { until }, Replay(replay), Renewed { lease_until },
+            Completed, Released, Unknown { takeover }, Resolved { fence }, Forgotten { until },
+            Revised { revision }, Conflict, Kept, Nothing, Expired
+        ] {
+            new::Outcome::JournalRequired => Self::Indeterminate,
+            new::Outcome::Reused { stored } => Self::Reused { stored: boxed(*stored) },
+            new::Outcome::Stale { record } => Self::Stale { record: record.map(|it| boxed(*it)) },
+        })
+    }
+}
