@@ -1,7 +1,0 @@
-#!/usr/bin/env bash
-# The former name of `bench/run.sh payments`.
-#
-# usage: scripts/payments.sh BINARY [OPTION...]
-set -euo pipefail
-[[ ${1-} == -* ]] || set -- --binary "$@"
-exec "$(dirname "$0")/../bench/run.sh" payments "$@"
