@@ -4,7 +4,7 @@
 set -e
 id oncegate >/dev/null 2>&1 || useradd --system --user-group --shell /usr/sbin/nologin oncegate
 
-# Under 0.9.0, a mount started the node, also in rescue mode. A unit in /etc may still rely on that.
+# With such a link, a mount starts the node even in rescue mode. Only a unit in /etc can need one.
 unit=/etc/systemd/system/oncegate.service
 [ -f $unit ] || rm -f /etc/systemd/system/*.mount.wants/oncegate.service
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Writes a data directory and a backup with records under many spellings of their paths. Release 0.4.0 kept them apart,
-# and release 0.5.0 gave some to a catch-all. The tests in tests/product/configuration/spellings open them.
+# Writes a data directory and a backup with records under many spellings of their paths. One fixture keeps them apart,
+# and the other gives some to a catch-all. The tests in tests/product/configuration/spellings open them.
 #
 # usage: scripts/release/path-fixture.sh oncegate-0.4.0 tests/fixtures/b39db48f-paths.tar.zst
 #        scripts/release/path-fixture.sh oncegate-0.5.0 tests/fixtures/f5ff9293-paths.tar.zst

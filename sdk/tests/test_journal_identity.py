@@ -1,4 +1,4 @@
-"""The identities of PostgreSQL, Aurora and MariaDB, and the pins of 0.6.0, for every client."""
+"""The identities of PostgreSQL, Aurora and MariaDB, and short pins, for every client."""
 
 import os
 import subprocess
@@ -123,7 +123,7 @@ def test_mariadb_keeps_its_identity_in_a_restart_but_not_in_a_dump(
         assert paid.response.headers["idempotency-journal"].startswith("wrong-database")
         assert len(paid.calls) == 3
 
-        # Only a request that may have run keeps a pin in the form of 0.6.0.
+        # Only a request that may have run keeps a short pin.
         released = RequiredRequest(app, control, "always")
         [(released.pin,)] = query(second, RELEASED_IDENTITY)
         wait_for(lambda: released.send(released.header(extra="; movable")) != UNSTARTED)

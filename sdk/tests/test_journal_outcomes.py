@@ -42,7 +42,7 @@ def keyed(key: str) -> list[tuple[str, str, dict[str, str]]]:
 
 
 def drop_columns(app: Application) -> None:
-    """Leaves the tables of 0.4.0."""
+    """Leaves the oldest form of the tables."""
     for name in COLUMNS:
         query(app.database, f"ALTER TABLE oncegate_steps DROP COLUMN {name}")
 

@@ -112,7 +112,7 @@ pub(crate) fn proof(name: &Value, granted: &Value) -> Value {
     }
 }
 
-/// Adds a worker's marker to a call. Older servers reject the field, even if it is null.
+/// Adds a worker's marker to a call.
 pub(crate) fn marked(mut request: Value, marker: Option<String>) -> Value {
     if let Some(marker) = marker {
         request["journal"] = marker.into();

@@ -129,7 +129,7 @@ test("a rule that names a timeout makes it final, unless the journal is required
   const wrapper = new ProviderError("", { cause: timeout });
   assert.ok(!(await isFinal(wrapper, [ProviderError, LookupTimeoutError])));
 
-  // 0.6.0 took this name for no timeout, so a rule that names it keeps its meaning.
+  // The name looks like a timeout's, so the error is final only if a rule names its class.
   assert.ok(await isFinal(new HoldTimedOut(), [HoldTimedOut], REQUIRED));
   assert.ok(!(await isFinal(new HoldTimedOut(), [ProviderError])));
 });

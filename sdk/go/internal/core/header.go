@@ -63,7 +63,7 @@ type journalRequest struct {
 	isRequired bool
 	// database is the only one in which an attempt of a required journal may run.
 	database string
-	// isMovable is set if no attempt can have run, so that a pin of 0.6.0 is not kept.
+	// isMovable is set if no attempt can have run, so that a short pin of MariaDB is not kept.
 	isMovable bool
 	// entry says how the request may enter. It is empty in a grant.
 	entry string
@@ -160,7 +160,7 @@ func parseParameters(text string) *parameters {
 	}
 	p := &parameters{given: given}
 
-	// Such a parameter only makes a library of 0.6.0 require its journal.
+	// Such a parameter only makes a library that does not know entry require its journal.
 	if name := p.text("ignore"); name == "began" || name == "released" || name == "finished" {
 		delete(given, name)
 	}

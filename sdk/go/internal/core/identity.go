@@ -16,7 +16,7 @@ import (
 const identifyTimeout = 5 * time.Second
 
 // The expressions that DATABASE_ID stands for. The short form lacks the last part. Aurora has only
-// that one, and 0.6.0 gave it to MariaDB.
+// that one, and a stored pin of MariaDB may have it.
 const (
 	sqlIdentityParts = `token, (pg_control_system()).system_identifier,
     (SELECT oid FROM pg_database WHERE datname = current_database()), tableoid`
@@ -70,7 +70,7 @@ func refusesTimeline(err error) bool {
 // pin is the identity of the only database that may run a request.
 type pin struct {
 	identity string
-	// isMovable is set if no attempt can have run, so that a pin in the form of 0.6.0 is not kept.
+	// isMovable is set if no attempt can have run, so that a short pin of MariaDB is not kept.
 	isMovable bool
 }
 

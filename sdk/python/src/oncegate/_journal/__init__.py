@@ -1,1 +1,1 @@
-"""The journal behind `oncegate.journal`. Imports point downwards: legacy, hosts, core."""
+"""The journal behind `oncegate.journal`. Imports point downwards, from hosts to core."""

@@ -10,7 +10,7 @@ const IDENTIFIER = /"([ !#-[\]-~]{1,128})"/;
 const PARAMETER = /; *([a-z*][a-z0-9_.*-]*)(?:=("(?:[^"\\]|\\.)*"|[^;", ]+))?/g;
 const ITEM = new RegExp(`^${IDENTIFIER.source}((?:${PARAMETER.source})*)$`);
 const NAMES = /"([^"\\]*)"/;
-/** These can be in the header only to make a library of 0.6.0 require its journal. */
+/** These can be in the header only to make a library without `entry` require its journal. */
 const IGNORABLE = /^"(began|released|finished)"$/;
 const DEFAULTS = { finished: "0", database: '""', open: '""' };
 

@@ -29,13 +29,13 @@ const EXPRESSIONS = {
 
 const TIMELINE_REFUSAL = /wal_level must be set to|not supported for Aurora/;
 
-/** The short form lacks the last part. Aurora has only that one, and 0.6.0 gave it to MariaDB. */
+/** The short form lacks the last part. Aurora's pins have it, and so do some of MariaDB's. */
 export type Form = "full" | "short";
 
 export interface Pinned {
   /** The identity of the only database that may run the request, if its journal is required. */
   pin?: string;
-  /** No attempt can have run yet, so a pin in the form of 0.6.0 is not kept. */
+  /** No attempt can have run yet, so a short pin of MariaDB is not kept. */
   movable?: boolean;
 }
 

@@ -19,7 +19,7 @@ interface Nesting {
   payload?: string;
 }
 
-/** The tables of 0.4.0 lack this column. */
+/** For tables that lack the column `provider_key`. */
 const ADOPT_WITHOUT_KEY = sql.ADOPT.replace(/, :?provider_key/g, "");
 const RECORD_WRITES = withParent(sql.FENCE.replace("'transaction'", "'writes'"));
 
@@ -354,7 +354,7 @@ function resultOf({ result }: Decision): string | undefined {
   }
 }
 
-/** On the tables of 0.4.0, a step that needs the new columns must fail before its work. */
+/** A step that needs a column which the tables lack must fail before its work. */
 export function startOf({ key, finalOn, parent }: Step): string {
   if (parent) return withParent(sql.START_WITH);
   return key || finalOn ? sql.START_WITH : sql.START;

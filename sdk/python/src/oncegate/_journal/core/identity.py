@@ -8,7 +8,7 @@ from .connection import Connect, run_alone
 from .header import Header
 
 _AURORA_REFUSALS = ("wal_level must be set to", "not supported for Aurora")
-# The numbers of parts in the identities of PostgreSQL, Aurora, and MariaDB under 0.6.0.
+# The numbers of parts in the identities of PostgreSQL and Aurora, and in a short pin of MariaDB.
 _WITH_TIMELINE = 5
 _WITHOUT_TIMELINE = 4
 _WITHOUT_DISK = 3

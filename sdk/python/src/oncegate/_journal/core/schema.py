@@ -40,7 +40,7 @@ _MARKS = """CREATE TABLE IF NOT EXISTS oncegate_marks (
     attempt varchar(64) NOT NULL{constraint}
 )"""
 COMMIT_CONSTRAINT = "oncegate_step_must_not_commit"
-# This keeps a transaction of a 0.6.0 library from committing until it has deleted its mark.
+# If a mark differs from its owner, its transaction cannot commit until it has deleted the mark.
 # Without the index of UNIQUE, the foreign key would make that deletion scan the table.
 _UNCOMMITTABLE = f""",
     UNIQUE (attempt, mark),

@@ -169,7 +169,7 @@ public record Header(
     PARAMETER.matcher(text).results()
         .forEach(it -> given.put(it.group(1), it.group(2) == null ? "?1" : it.group(2)));
 
-    // Such a parameter only makes a library of 0.6.0 require its journal.
+    // Such a parameter only makes a library that does not know `entry` require its journal.
     String ignored = text(given, "ignore");
     if (IGNORABLE.contains(ignored)) {
       given.remove(ignored);

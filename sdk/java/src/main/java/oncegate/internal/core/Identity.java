@@ -9,7 +9,7 @@ import java.util.regex.Pattern;
 
 /**
  * Reads a database's identity. A failover changes it, so it is never cached. Its short form lacks
- * the last part: Aurora has only that form, and 0.6.0 gave it to MariaDB.
+ * the last part: Aurora has only that form, and a stored pin of MariaDB may have it.
  */
 final class Identity {
   private static final String PARTS = """

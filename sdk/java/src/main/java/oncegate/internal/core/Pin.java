@@ -2,7 +2,7 @@ package oncegate.internal.core;
 
 /**
  * The identity of the only database that may run a request. It is movable if no attempt can have
- * run, so that a pin in the form of 0.6.0 is not kept.
+ * run, so that a short pin of MariaDB is not kept.
  */
 record Pin(String identity, boolean isMovable) {
   /** Returns which form of the {@link Identity} a statement compares with the pin. */

@@ -34,7 +34,7 @@ public final class StripeObjects extends ForeignJson {
 
   @Override
   Object read(JsonNode content, Class<?> type) throws IOException, ReflectiveOperationException {
-    if (content.has("lastResponse")) { // Release 0.4.0 recorded it as a bean.
+    if (content.has("lastResponse")) { // The row holds the object as a bean.
       return BEANS.treeToValue(content, type);
     }
     Class<?> owner = Class.forName("com.stripe.net.ApiResource", true, type.getClassLoader());
