@@ -112,21 +112,75 @@ fn links_and_anchors_resolve() {
     assert!(broken.is_empty(), "broken links: {broken:#?}");
 }
 
-/// Released binaries, alert rules and libraries cannot follow a page that moves.
-#[test]
-fn released_links_resolve() {
-    let redirects = read("scripts/ci/manual/book.toml");
-    for link in read("tests/manual/released-links.txt").lines() {
-        let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-        let headings = anchors(Path::new(file));
-        assert!(anchor.is_empty() || headings.contains(anchor), "no such heading: {link}");
-
-        // The site has no page for a signpost.
-        if headings.contains("moved") {
-            let address = file.trim_start_matches("docs").replace(".md", ".html");
-            assert!(redirects.contains(&format!("\n\"{address}\" = ")), "no redirect: {link}");
+/// The files under `dir` that ship or that explain the code. Skips what a build leaves behind.
+fn shipped_files(dir: &Path) -> Vec<PathBuf> {
+    let skipped = ["node_modules", "target", "dist", "build", "__pycache__"];
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let entry = entry.unwrap();
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with('.') || skipped.contains(&name.as_str()) {
+            continue;
+        }
+        if entry.file_type().unwrap().is_dir() {
+            found.extend(shipped_files(&entry.path()));
+        } else {
+            found.push(entry.path());
         }
     }
+    found
+}
+
+/// The paths such as `docs/guides/advice.md#cures` in a text.
+fn named_pages(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_ascii_alphanumeric() && !"/._-#".contains(c))
+        .filter_map(|word| Some(&word[word.find("sdk/docs/").or_else(|| word.find("docs/"))?..]))
+        .map(|path| path.trim_end_matches('.'))
+        .filter(|path| path.ends_with(".md") || path.contains(".md#"))
+}
+
+/// Error messages, alerts and comments send their readers to pages of the manual.
+#[test]
+fn links_in_code_and_alerts_resolve() {
+    let dirs = ["src", "cluster/src", "protocol/src", "sdk", "deploy", "packaging"];
+    let mut checked = 0;
+    let mut broken = Vec::new();
+    for file in dirs.iter().flat_map(|dir| shipped_files(&root().join(dir))) {
+        let Ok(text) = fs::read_to_string(&file) else { continue };
+        for link in named_pages(&text) {
+            let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
+            // A library's README names the contract relative to `sdk`.
+            let mut targets = [root().join(page), root().join("sdk").join(page)].into_iter();
+            let target = targets.find(|path| path.is_file());
+            if !target.is_some_and(|page| anchor.is_empty() || anchors(&page).contains(anchor)) {
+                broken.push(format!("{}: {link}", file.display()));
+            }
+            checked += 1;
+        }
+    }
+    assert!(checked > 0 && broken.is_empty(), "broken links: {broken:#?}");
+}
+
+/// Other pages state the present, so that nobody has to know the project's history to read them.
+#[test]
+fn only_the_changelog_and_the_upgrade_page_name_an_old_release() {
+    let changelog = read("CHANGELOG.md");
+    let old_releases: Vec<_> =
+        between(&changelog, "\n## ", "\n").skip(1).chain(["0.1.0"]).collect();
+    let exempt = ["CHANGELOG.md", "docs/operations/upgrade.md"].map(|page| root().join(page));
+    let dirs = ["sdk", "examples", "bench", "scripts", "packaging"];
+    let others = dirs.iter().flat_map(|dir| shipped_files(&root().join(dir)));
+    let readmes = others.filter(|file| file.ends_with("README.md"));
+
+    let mut found = Vec::new();
+    for page in pages().into_iter().chain(readmes).filter(|page| !exempt.contains(page)) {
+        for number in read(&page).split(|c: char| !c.is_ascii_digit() && c != '.') {
+            if old_releases.contains(&number.trim_end_matches('.')) {
+                found.push(format!("{}: {number}", page.display()));
+            }
+        }
+    }
+    assert!(found.is_empty(), "state the rule without its history: {found:#?}");
 }
 
 #[test]
@@ -152,9 +206,6 @@ fn index_links_every_page() {
     let text = prose(&index);
     let linked: Vec<_> = between(&text, "](", ")").map(|link| index.with_file_name(link)).collect();
     for page in files("docs", "md") {
-        if read(&page).starts_with("# Moved\n") {
-            continue;
-        }
         assert!(page == index || linked.contains(&page), "not in the index: {}", page.display());
     }
 }

@@ -95,7 +95,7 @@ pub struct Report {
     pub began: Option<Timestamp>,
 }
 
-/// One step of a report. Its words are those of `docs/reference/journal.md`, or newer ones.
+/// One step of a report. Its words are those of `sdk/docs/contract.md`, or newer ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Step {
     /// Unique within the journal.
