@@ -1,11 +1,30 @@
 //! Refuses new keys while this process could not store their responses in time.
 //!
-//! A claim is small, and a promise to store a response that may be large. Over a full link, claims
-//! would still pass and make the API produce ever more responses. So each *path*, the way from this
-//! process to a majority of some shards, counts the bytes that it has promised to store. Once a
-//! link or a disk keeps a standing queue, `window` limits them, and `shares` divides that limit.
+//! Suppose that the link to a shard's leader carries 1 MB a second, and the API produces 2 MB of
+//! responses a second. The obvious answer is to refuse commands once their queue is full. But
+//! claims are small, and keep getting through, so ever more requests run. It is their responses
+//! that wait, until the leases end, and the keys are blocked although their requests have
+//! succeeded.
+//!
+//! The only safe time to refuse a request is before its claim, when its response does not exist
+//! yet. So each claim counts as a promise to store a response of the usual size, from the claim
+//! until the completion. The promises are added up for each *path*, which is the way from this
+//! process to a majority of the shards that have the same leader and replicas.
+//!
+//! While a link or a disk of a path keeps a standing queue, those bytes have a limit, the *window*.
+//! A new key that does not fit is refused. Completions are never refused here, and
+//! `router::admission` also lets through resends, and the retries whose records it finds.
 //!
 //! Only distant and slow paths are watched. Within a healthy region, a command reads one flag.
+//!
+//! # Modules
+//!
+//! - `path` follows each request from its claim to its completion, and `sizes` estimates its
+//!   response.
+//! - `conditions` says how fast a path is without a queue, and which link or disk has one.
+//! - `window` sets the limit, and `stall` keeps a short pause from closing it.
+//! - `shares` decides whose keys a full window refuses, and `demand` tells a flood from its
+//!   victims.
 
 mod conditions;
 mod demand;

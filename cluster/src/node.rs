@@ -1,4 +1,39 @@
-//! A node: opens its directory, starts its shards, and stops them again.
+//! A node: opens its data directory, runs its replicas, and decides which peers they may talk to.
+//!
+//! Suppose that nodes 1 and 2 of three commit a claim, and node 2 then restarts on an empty volume.
+//! The obvious way to start is to open whatever the directory has and join the Raft groups, because
+//! Raft brings a lagging replica up to date. But Raft counts on node 2 to remember that claim. With
+//! node 3, it would form a majority that grants the same key again.
+//!
+//! A node ID and the cluster secret are therefore not enough to take part. Each data directory has
+//! a random *instance* ID, which the cluster records, and the handshake refuses a member that comes
+//! with another one. An older copy of the right directory has the right ID, so peers also check
+//! each other's progress before they exchange Raft requests; `raft::integrity` explains how.
+//!
+//! # Starting and stopping
+//!
+//! A starting node opens its directory, its log and its record store. It then starts the transport,
+//! its replica of the meta group, the [`Router`] and its shards. Peers can connect before the
+//! shards have recovered, so [`NodeService`] refuses to serve them until then. [`Node::start`] does
+//! not wait for a majority, which may need this very node. [`Client::readiness`] says when the
+//! cluster can serve.
+//!
+//! [`Node::stop`] first hands the node's leaderships over, while its replicas and its transport
+//! still run, so that clients need not wait for an election. It closes the log last.
+//!
+//! # Background work
+//!
+//! After the start, `background` runs the tasks that keep the node in line with the cluster's
+//! metadata and within its limits. These modules do most of that work:
+//!
+//! - `bootstrap`, `formation` and `joining` form a cluster, or enter one.
+//! - `replicas`, `membership` and `shard_sets` put replicas where the metadata places them, and
+//!   `balance` moves their leaders.
+//! - `witness` and `examination` check for rollbacks and cloned disks. `rebuild` decides when a
+//!   damaged replica may be emptied.
+//! - `checkpoints`, `log_memory`, `reclaim` and `wipe` limit or remove what the node stores.
+//! - `liveness`, `feature_activation` and `rename_recovery` act only while this node leads the meta
+//!   group.
 
 mod background;
 mod balance;

@@ -1,4 +1,33 @@
-//! Routes requests to shard leaders, here or on another node. A gateway's router has no replicas.
+//! Takes each command to the leader of its shard, whether that is on this node or on another.
+//!
+//! Suppose that a gateway claims a key whose shard is led by node 2, and the connection breaks
+//! before the reply arrives. The obvious answer is to send the command again until some leader
+//! replies. But node 2 may have committed it, and a later error such as "no leader" would then tell
+//! the caller that nothing has happened, while it holds a grant that nobody uses.
+//!
+//! So every error is either *definite*, which means that the command has had no effect, or
+//! *indefinite*. The router retries only definite errors that pass by themselves: a missing leader
+//! and an untrusted clock. It returns an indefinite error as it is. The caller's state machine then
+//! finds out what has happened, or repeats the command knowingly.
+//!
+//! A command takes these steps, starting at [`Router::submit`]:
+//!
+//! 1. Its record's name selects the shard.
+//! 2. If the way to that shard is distant or congested, `admission` counts the command, and may
+//!    refuse a new key.
+//! 3. The router finds the leader. It believes a local voter first, and otherwise what `discovery`
+//!    has polled from the nodes. A wrong guess is safe, because a node that does not lead refuses.
+//! 4. The command goes to the local shard's mailbox, or `forward` sends it to the leader. `route`
+//!    may choose a relay, to go around a bad link.
+//! 5. The router notes the log position of the result. Later claims carry that position, which
+//!    shows the shard that they are not delayed copies; see [`Router::seen`].
+//!
+//! A read that must be current goes through the log too, because a node may believe that it leads
+//! after it has been replaced. A replay can skip the log, under the rules in `follower_read`.
+//!
+//! Every process has one router. A node's router also holds its replicas, and answers the commands
+//! that other processes forward (`serve`). A standalone gateway's router has no replicas, and
+//! copies the cluster's metadata from the nodes (`metadata_sync`).
 
 mod addresses;
 mod admission;

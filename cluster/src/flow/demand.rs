@@ -1,7 +1,13 @@
-//! What each holder has recently asked of a congested path, whether it was admitted or not.
+//! Tells a flood from its victims, by what each has recently asked of a congested path.
 //!
-//! A window divides what is held, and the refusals of a flood soon make it hold no more than its
-//! victims do. Only their demand still tells them apart.
+//! Suppose that one caller sends a thousand keys a second, and another sends five. `shares`
+//! compares the bytes that they hold in the window. But most of the flood is refused, so in a small
+//! window it soon holds no more than its victim does, and both would be refused alike.
+//!
+//! So this counts every key that was asked for in the last few seconds, whether or not it was
+//! admitted. A key counts once, so that the retries of a refused client do not make it look like a
+//! flood. A caller who asks for little, compared with the others, is *modest*, and gets a more
+//! generous limit.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,10 +1,17 @@
-//! Divides a full window among those who contend for it.
+//! Decides whose new keys are refused when a window is full.
 //!
-//! Nothing is kept free. A light holder may overdraw the window instead, and the heavy ones are
-//! then refused until that is paid back. A holder is light if the window would have room, were
-//! nobody holding more than it asks for. That is max-min fairness, applied to the callers of a
-//! route, the routes with or without `money`, those two classes of a tenant, and the tenants.
-//! A flood gains nothing by inventing callers, because equal holders leave each other no room.
+//! Suppose that one tenant's export fills the window, and another tenant sends a payment. If every
+//! key that does not fit were refused, the payment would nearly always be. Keeping a part of the
+//! window free for each tenant would leave the link idle while it is short.
+//!
+//! So nothing is kept free. A *light* holder may overdraw the window instead, and the heavy ones
+//! are then refused until that is paid back. A holder is light if the window would have room,
+//! supposing that no rival held more than this holder would with its new key. That is max-min
+//! fairness.
+//!
+//! The comparison is made at four levels: the callers of a route, the routes with or without
+//! `money`, those two classes of a tenant, and the tenants. A flood therefore gains nothing by
+//! inventing callers. They still count as one route, and as equals they leave each other no room.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};

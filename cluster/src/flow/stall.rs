@@ -1,7 +1,12 @@
-//! Tells a stall from a lack of capacity.
+//! Keeps a short stall from being taken for a lack of capacity.
 //!
-//! A path that decides nothing for a while measures a rate of zero. If its whole queue then goes at
-//! once, that rate says nothing about what it can carry. A narrow path drains gradually instead.
+//! Suppose that a disk hangs for two seconds, and then syncs its whole queue at once. Meanwhile the
+//! path has measured a rate of zero. A window that followed that rate would keep refusing keys
+//! after the disk has recovered.
+//!
+//! A narrow path also has a long queue, but drains it gradually. So if a path has decided nothing
+//! for a while, and its whole queue then goes at once, the low rate says nothing about what it can
+//! carry.
 
 use std::time::{Duration, Instant};
 

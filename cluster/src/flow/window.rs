@@ -1,4 +1,8 @@
-//! How many bytes a path may promise to store.
+//! Chooses how many bytes a path may promise to store.
+//!
+//! No fixed limit would do. Suppose that a link carries 1 MB a second. If the API takes 100 ms, a
+//! limit of 2 MB builds a queue of almost two seconds. If it takes ten seconds, the same limit
+//! leaves the link mostly idle, because the promised responses do not exist yet.
 //!
 //! By Little's law, the bytes between claim and completion are the delivered rate times the
 //! duration of a request. The window is that rate times the duration that a request *should* have:

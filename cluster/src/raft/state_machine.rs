@@ -1,4 +1,31 @@
-//! openraft's state machine over [`ExtendedMachine`].
+//! Applies a group's committed log entries to its records, as openraft's state machine.
+//!
+//! The decisions themselves are made by the `protocol` crate for a shard, and by `meta_store` for
+//! the meta group. This file stores their results, so that a restart repeats or loses none of them.
+//!
+//! Suppose that a replica applies entry 90, which grants a key, and then loses power. The obvious
+//! way to keep that grant is to sync the records after every entry. That would add a second sync to
+//! each write, although the log already has the entry. But without it, the disk has the records as
+//! of some earlier entry, and the replica must know exactly which. If it applied an entry twice, or
+//! skipped one, its records and its fence counter would differ from those of its peers.
+//!
+//! So these rules hold:
+//!
+//! - The changed records are written in one atomic batch with the *head*, which has the last
+//!   applied entry and the shard's counters. After a restart, Raft applies the log again from that
+//!   head.
+//! - The log is purged only up to a checkpoint, for which [`SnapshotBuilder`] syncs the records.
+//!   [`Position`] notes how far they are durable.
+//! - Callers get their results only after the batch is written, and the new [`Position`] is
+//!   published. A read that follows a result therefore sees its effect.
+//!
+//! Several entries share one batch, up to [`WRITE_BYTES_MAX`]. Shards share their engine thread, so
+//! an entry whose records may have to be read from disk is applied on the blocking pool, where it
+//! delays only its own shard.
+//!
+//! After each entry, the replica also notes a checksum and a digest. With the checksum, `integrity`
+//! finds replicas that disagree. With the digest, a backup proves that it continues the same
+//! history.
 
 mod content;
 

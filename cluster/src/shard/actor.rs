@@ -1,4 +1,34 @@
-//! The shard actor: batches queued commands, timestamps the batch and proposes it as one log entry.
+//! Turns the commands that wait for a shard's leader into log entries.
+//!
+//! Suppose that two gateways claim the same key at the same moment. The obvious answer is for the
+//! leader to read the record, decide who wins, and replicate the result. But the record may be
+//! about to change by an entry that is still in flight, and the leader may already have been
+//! replaced. It would have to wait for a round trip to a majority between any two decisions.
+//!
+//! So the actor grants nothing. It only puts the commands in order, and every replica decides them
+//! when it applies the entry, where the second claim sees the grant of the first. Replicas must
+//! decide alike although their clocks differ, so the actor stamps each entry with the time that
+//! they all use.
+//!
+//! An entry costs about the same whatever its size. One task for each shard therefore proposes all
+//! waiting commands as one entry, and `inflight` lets more of them gather while earlier entries
+//! replicate. An idle shard proposes at once. When no command arrives, the actor still proposes the
+//! expiry of records that are due. Under load, it takes turns between the two.
+//!
+//! # Refusals
+//!
+//! Some reasons to refuse a command are not part of the shard's replicated state, such as a full
+//! disk, a tenant's quota or a [hold](Hold) on the cluster. The actor checks those before it
+//! proposes, so the error is definite: the command has had no effect. It also drops a command whose
+//! caller has given up.
+//!
+//! Refusing every claim would keep retries from their stored responses. So in those three cases,
+//! the actor waits until the earlier entries are applied, reads the claimed records, and lets a
+//! replay through. A completion is not refused for these reasons, because its request has already
+//! run.
+//!
+//! Once an entry is proposed, its callers get their results from the state machine. The actor holds
+//! no state that a decision depends on, so a new leader's actor needs nothing from it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

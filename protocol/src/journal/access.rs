@@ -1,7 +1,14 @@
-//! The path on which a gateway sends each attempt of a request with a required journal.
+//! Chooses the URL path on which a gateway sends each attempt of a request with a required journal.
 //!
-//! Whatever authorizes by path does not recognize a request under [`PREFIX`](super::PREFIX), and
-//! code without the journal runs a request on the ordinary path. Each attempt needs one of the two.
+//! Suppose that `POST /pay` charges a card and crashes, and that the application is then rolled
+//! back to *old code*, which keeps no journal. A resend to `/pay` would charge again. So a resend
+//! goes under [`PREFIX`](super::PREFIX), for which old code has no route.
+//!
+//! The obvious rule is to send every attempt under the prefix. But a proxy or a middleware that
+//! guards `/pay` does not recognize the prefixed path, so a caller whom it would refuse could be
+//! charged. The *ordinary* path passes that access check, and the prefixed path excludes old code.
+//! No path does both, so the first attempt is ordinary, and a prefixed one only continues the
+//! journal of an attempt that has passed the check. [`Access`] stores how far a request has come:
 //!
 //! ```text
 //! Unused ◀──▶ Ordinary ── may have run ──▶ Existing ── a report ──▶ Known
@@ -16,13 +23,17 @@
 //!   caller whom a check by path refuses is charged.
 //! - After that, attempts have the prefix, unless the policy declares that all code keeps the
 //!   journal. *Prevents:* old code repeats the request.
-//! - A prefixed attempt begins no journal, unless a report has shown that the request had one.
+//! - The first attempt may have been refused by the check, with the response lost. So a prefixed
+//!   attempt begins no journal, unless a handler's report has shown that the request had one.
 //!   *Prevents:* a refused caller's resend is charged.
-//! - If the journal is missing after an ordinary attempt, only an operator can declare that no old
-//!   code served that attempt. *Prevents:* the journal repeats what old code did.
-//! - A key that a backup lacks looks for its journal first. *Prevents:* old code repeats steps.
-//! - The identical retry of a request that was rejected without a marker keeps its journal and its
-//!   pin. *Prevents:* a proxy drops the marker, and the steps run again.
+//! - If the journal is missing after an ordinary attempt, old code may have served that attempt.
+//!   Only an operator can declare that it did not. *Prevents:* the journal repeats what old code
+//!   did.
+//! - After a restore, a key that the backup lacks may already have a journal, so its first attempt
+//!   looks for one under the prefix. *Prevents:* old code repeats that journal's steps.
+//! - A rejection without a marker seems to come from before the handler, but a proxy may have
+//!   dropped the marker. So the identical retry keeps the journal and its database. *Prevents:* the
+//!   steps run again under a new journal.
 
 use serde::{Deserialize, Serialize};
 

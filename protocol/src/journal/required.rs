@@ -1,28 +1,48 @@
-//! A required journal: every attempt of a request goes through one journal, in one database.
+//! Makes every attempt of a request go through one journal, in one database.
 //!
-//! # Rules
+//! Suppose that a payment records its charge in the database A, and crashes before it responds. The
+//! obvious answer is to send it to any replica of the API, and believe the response. But that
+//! replica may use the database B, which lacks the charge, and would charge again. Or it may run
+//! *old code*, which keeps no journal, and whose 404 would be stored although the card was charged.
+//!
+//! So a request has a [`Pin`], which names the only database that may run it. A library in any
+//! other database runs nothing. A response shows the state of the journal only if its *marker*, the
+//! header that the library adds, repeats the pin. This module reads those markers, and moves the
+//! pin.
+//!
+//! # What a response proves
 //!
 //! - A gateway [chooses the path](Access) of each attempt, and any other holder declares its
-//!   journal. *Prevents:* code without a journal repeats the request.
-//! - An unmarked response is an outcome only on the ordinary path, and only if no earlier attempt
-//!   can have run. It never shows that no step ran. *Prevents:* the 404 of old code hides a
+//!   journal. *Prevents:* old code repeats the request.
+//! - A response without a marker is an outcome only on the ordinary path, and only if no earlier
+//!   attempt can have run. It never shows that no step ran. *Prevents:* the 404 of old code hides a
 //!   journal, or a proxy that drops markers lets the pin move.
-//! - `not-begun` is an outcome only if no attempt can have run. *Prevents:* an early return hides
-//!   an open journal.
-//! - The pin moves only while no attempt can have run, to a database that an operator has accepted,
-//!   or to a later timeline that holds the journal. *Prevents:* a second database repeats the
-//!   steps.
-//! - Such a move marks the journal as lost. *Prevents:* a call without a key is made again.
-//! - After it, a call counts as new only if reports [cover](crate::steps::Coverage) every
-//!   attempt and none lists the call. *Prevents:* the same, after a crash.
+//! - `not-begun` says that this attempt returned before it opened the journal. That is an outcome
+//!   only if no attempt can have run. *Prevents:* an early return hides an earlier attempt's open
+//!   journal.
+//!
+//! # When the database changes
+//!
+//! - The pin moves in three cases: while no attempt can have run, to a database that an operator
+//!   has accepted, or to a promoted copy (a later *timeline*) that holds the journal. *Prevents:* a
+//!   second database repeats the steps.
+//! - A copy may lack the last commits, so a move after an attempt marks the journal as *lost*.
+//!   *Prevents:* a call without a key is made again, because its record is missing.
+//! - In a lost journal, a call counts as new only if the handler's reports cover every attempt (see
+//!   `steps::Coverage`), and none lists the call. *Prevents:* the same, for an attempt that crashed
+//!   before it could report.
 //! - A lost journal's rejection waits for an operator. So does a success that lacks a reported
 //!   call, and a 200 or 303 without any call. *Prevents:* "sold out" hides a charge.
-//! - A key that a backup lacks runs only in a database that the backup knows, or in an accepted
-//!   one. *Prevents:* a restore and a failover together repeat a request.
-//! - The first claim fixes the mode. *Prevents:* after a policy change, old code runs a request
-//!   that has steps.
-//! - A stored request whose journal has no pin is not resumed. *Prevents:* a second database
-//!   repeats its steps.
+//! - After a restore, a key that the backup lacks has no pin. It runs only in a database that the
+//!   backup knows, or in an accepted one. *Prevents:* a restore and a failover together repeat a
+//!   request.
+//!
+//! # When the policy changes
+//!
+//! - The first claim fixes whether resends have the prefix. *Prevents:* after a policy change, old
+//!   code runs a request that has steps.
+//! - A request that was stored with a journal but no pin is not resumed. *Prevents:* a second
+//!   database repeats its steps.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,27 +1,42 @@
-//! Keeps discontinuities of shard time from ending a retention, a lease or a drain period early.
+//! Keeps a jump of shard time from ending a retention, a lease or a grace period early.
+//!
+//! Suppose that a key is kept for a day, and an hour after its completion the cluster's clock is
+//! set two days ahead by mistake. The key would expire at once, and its retry would run again.
+//! Ignoring every jump is no answer, because a wrong clock must be corrected some time. Nor can the
+//! shard rewrite all of its records in the entry that brings the new time.
 //!
 //! Leaders stamp entries with a clock that advances at the rate of real time within one *era*. When
 //! the era changes, shard time *steps* to the new clock, forward or back. The shard remembers each
-//! step and how much of it no monotonic clock has measured. A record that is older than a step is
-//! corrected when a command next touches it, so a step costs nothing per record.
+//! step, and how much of it is *unmeasured*, which means that no monotonic clock has seen that time
+//! pass. It corrects an older record when a command next touches it, so a step costs nothing per
+//! record. In the example, the expiry is such a command, and finds that 23 hours remain.
+//!
+//! Timestamps can repeat after a step back, so a record's fence says whether it precedes a step.
 //!
 //! # Corrections
 //!
-//! - `Done`: retention excludes the unmeasured time. After a step back, at most one full retention
-//!   remains.
-//! - `InFlight`, `Over`, `Indeterminate`: the grant moves to the step. The lease keeps the time
-//!   that it had left, and the drain period restarts, unless it ended over a day ago or the step is
-//!   the upgrade to feature version 7. An unknown outcome that expires restarts its retention.
-//! - With takeover: becomes fail-closed after a step back, or when the wall clocks get ahead of
-//!   cluster time. More time may have passed at the downstream than shard time shows. The same ends
-//!   takeover in a quarantine.
-//! - With a [noted lag](super::lag): the first grant and the next lookup move by an accepted lag.
-//! - `Forgotten`: its lifetime restarts.
-//! - From feature version 15, the unmeasured time is also left out of the lifetimes of stored
+//! - A completed key's retention excludes the unmeasured time. After a step back, at most one full
+//!   retention remains.
+//! - A request without an outcome may still be running, so its grant moves to the time of the step.
+//!   Its lease keeps the time that it had left, and its grace period (*drain period* in the code)
+//!   restarts. An indeterminate record is spared that if the period ended over a day ago, or if the
+//!   step only leads into the shard's first era. An unknown outcome that expires restarts its
+//!   retention.
+//! - A takeover is safe only while the downstream remembers the key. After a step back, or when the
+//!   wall clocks get ahead of cluster time, more time may have passed there than shard time shows.
+//!   The record then becomes fail-closed. The same ends takeover in a quarantine.
+//! - A request that began while cluster time lagged has [noted that lag](super::lag). When the step
+//!   accepts it, the request's first grant and next lookup move by as much.
+//! - A forgotten record must outlast the replays of lagging replicas, so its lifetime restarts.
+//! - With `Corrections::All`, the unmeasured time is also left out of the lifetimes of stored
 //!   requests, of released generations and of tombstones that last for a retention.
 //!
-//! A step back also sets a watermark for the whole shard, and the leader scans for records that are
-//! stamped in the future. The first entry of a restore is a step with no measured time at all.
+//! After a step back, delayed copies of claims would stay within their TTL for too long, so the
+//! step sets a watermark for the whole shard. The leader also scans for records that are stamped in
+//! the future, whose leases would not become due.
+//!
+//! A backup does not show how long its records have been kept. The first entry of a restore is
+//! therefore a step with no measured time at all.
 
 mod retentions;
 

@@ -1,7 +1,24 @@
-//! Consecutive failures, and the callers that they are evidence for.
+//! Counts consecutive failures of the API, and decides whose requests to hold back because of them.
 //!
-//! A failure may be the fault of its request. A streak therefore holds back only the caller with
-//! the most failures, until other callers fail too, and only on routes that have failed.
+//! Each request that is sent to a failing API can block its key. The obvious answer is a circuit
+//! breaker, which refuses everything after some failures in a row. But suppose that one caller's
+//! requests crash a handler. That caller could then have everybody's payments refused. And if only
+//! `/refunds` is broken, the successes of `/payments` would keep a common breaker from ever
+//! tripping.
+//!
+//! So failures are counted in *streaks*. Each route has one, which only a success on that route
+//! ends. One more covers all routes, and finds a total outage sooner. A streak *trips* after enough
+//! failures over enough time, as its [`Limits`] say, and then holds requests back by these rules:
+//!
+//! - It holds back only requests on routes that have failed in it.
+//! - At first, it holds back only the caller with the most failures. It extends to everybody once
+//!   the other callers together have had half as many failures as trip it.
+//! - It lets a *trial* request through at intervals, to notice the recovery. The worst caller, the
+//!   other callers who have failed, and everybody else each have their own trials. Bad requests
+//!   therefore cannot use up the trials of good ones.
+//!
+//! A streak is forgotten after a while without a trial or a failure. `failures` says what it means
+//! to hold a request back: avoiding one replica, or refusing a new key.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,9 +1,27 @@
-//! Switches a cluster to the newest rules for the spellings of a path. With feature version 9 they
-//! become one request, and with version 10 a spelling of a route wins over a catch-all. The same
-//! step makes version 18 verify long JWTs, which until then go to passthrough or forward auth.
+//! Switches a cluster to the newest rules for naming records, without losing its live keys.
 //!
-//! That changes record names, so it waits until every member can follow, and has a barrier and a
-//! former naming like any other change. A new cluster takes the same step before it serves.
+//! A record's name can include its request's path and its caller, and the rules for both have
+//! changed:
+//!
+//! - Feature version 9 makes the variants (*spellings*) of a path one request, such as `/pay/` and
+//!   `/pay`.
+//! - Version 10 gives a variant of a listed route to that route, and not to a catch-all.
+//! - Version 18 verifies long JWTs, which otherwise go to passthrough or forward auth.
+//!
+//! Suppose that a payment is stored under `/pay/`, by the oldest rules. The obvious way to upgrade
+//! is for each new binary to use the new rules at once. But it would look for that payment under
+//! `/pay`, find nothing, and run it again. Old and new gateways would also give one new key two
+//! names.
+//!
+//! So the rules are part of the cluster's state. Once the feature version shows that every member
+//! can follow, the metadata leader changes them as it would change a policy. All shards switch
+//! behind a barrier, and the old rules stay as a previous key scheme until their records are gone.
+//! A census runs first, so that the first retry afterwards already finds a record under an unusual
+//! variant.
+//!
+//! The restore of an older backup brings older rules back, so the step can become due again. A new
+//! cluster takes the same step before it serves, and keeps no previous key scheme, as it has no
+//! records.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
