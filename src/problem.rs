@@ -42,7 +42,7 @@ const MISMATCH_RETRY: Millis = Millis::from_secs(5);
 /// retry per minute is cheap.
 const QUOTA_RETRY: Millis = Millis::from_secs(60);
 
-/// The causes that tell a problem from others with its code, because [`Code`] is frozen.
+/// The causes that tell a problem from others with its code.
 pub(crate) const AUTH_ENDPOINT: &str = "auth-endpoint";
 pub(crate) const NO_CREDENTIAL: &str = "no-credential";
 pub(crate) const OTHER_CREDENTIAL: &str = "other-credential";

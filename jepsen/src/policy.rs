@@ -1,7 +1,5 @@
 //! The policy of the clusters under test.
 
-use std::fmt::Write as _;
-
 use sha2::{Digest, Sha256};
 
 /// The tenants.
@@ -130,10 +128,5 @@ pub(crate) fn reference(operation: &str) -> String {
 
 /// A SHA-256 digest in hexadecimal digits.
 pub fn digest(bytes: impl AsRef<[u8]>) -> String {
-    let digest = Sha256::digest(bytes);
-    digest.iter().fold(String::with_capacity(64), |mut text, byte| {
-        // Writing to a `String` cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(Sha256::digest(bytes))
 }

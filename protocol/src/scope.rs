@@ -113,11 +113,7 @@ impl RecordName {
         let key = match space & !AT_HOME {
             HEADER_KEY_SPACE => take_text(&mut rest)?,
             NATURAL_KEY_SPACE => natural::list(&take_list(&mut rest)?),
-            DIGEST_SPACE => {
-                let hex: String =
-                    rest.split_off(..32)?.iter().map(|byte| format!("{byte:02x}")).collect();
-                format!("digest:{hex}")
-            }
+            DIGEST_SPACE => format!("digest:{}", hex::encode(rest.split_off(..32)?)),
             _ => return None,
         };
         rest.is_empty().then_some((scope, key))

@@ -8,7 +8,7 @@ use clap::Args;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::{CliError, hex};
+use super::CliError;
 use crate::net::text_file;
 
 /// The size of a generated key: 256 bits.
@@ -33,7 +33,7 @@ pub(super) struct HashKeyArgs {
 
 pub(super) fn run(args: &HashKeyArgs) -> Result<(), CliError> {
     let key = if args.generate { generate() } else { read()? };
-    let digest = hex(&Sha256::digest(key.as_bytes()));
+    let digest = hex::encode(Sha256::digest(key.as_bytes()));
     match (args.json, args.generate) {
         (true, true) => println!("{}", json!({"api_key": key, "api_key_sha256": digest})),
         (true, false) => println!("{}", json!({ "api_key_sha256": digest })),

@@ -3,7 +3,7 @@
 //! Importing a line is idempotent, so an interrupted import can be rerun.
 
 use std::fs::File;
-use std::io::{BufRead, Read};
+use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -53,6 +53,8 @@ struct Lines {
     refused: u64,
 }
 
+const FORMAT: &str = "An import needs one JSON object per line";
+
 /// A line number with the line's contents or an error.
 type Line = (u64, Result<Bytes, String>);
 
@@ -64,13 +66,10 @@ enum LineOutcome {
 }
 
 pub(super) fn run(args: &ImportArgs) -> Result<(), CliError> {
-    let failed = |error: std::io::Error| {
-        let advice = "save the sheet as CSV, then convert each row to a JSON object on one line";
-        let error = text_file::explain(&error, advice);
-        CliError::Message(format!("{}: {error}", args.file.display()))
-    };
-    let file = File::open(&args.file).map(|file| super::progress::reader("importing", file));
-    let reader = file.and_then(text_file::stream).map_err(failed)?;
+    let file = File::open(&args.file)
+        .map_err(|error| CliError::Message(format!("{}: {error}", args.file.display())))?;
+    let text = text_file::stream(super::progress::reader("importing", file));
+    let reader = Box::new(BufReader::new(text));
     let lines = Mutex::new(Lines { reader, number: 0, imported: 0, expired: 0, refused: 0 });
     let access = args.api.access()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -188,22 +187,29 @@ impl Lines {
                 let why = format!("it is longer than {LINE_MAX} bytes");
                 return Ok(Some((self.number, Err(why))));
             }
-            let Ok(line) = str::from_utf8(&line) else {
+            // Every line of a workbook or of UTF-32 would fail, so one error is enough.
+            if self.number == 1 && line.contains(&0) {
+                return Err(self.stop(format!("line 1 {}. {FORMAT}", text_file::NOT_TEXT)));
+            }
+            let Some(line) = text_file::as_text(&line) else {
                 let why = "it is not valid UTF-8; save the file as UTF-8".to_owned();
                 return Ok(Some((self.number, Err(why))));
             };
             // Concatenated exports have a byte order mark at the start of each part.
             let line = line.trim_start_matches('\u{feff}').trim();
             if self.number == 1 && line.starts_with('[') {
-                // Stop the other senders too.
-                self.reader = Box::new(std::io::empty());
-                return Err("the file is a JSON array, but an import needs one object per line; \
-                            convert it with `jq -c '.[]'`"
-                    .to_owned());
+                let cause = "the file is a JSON array; convert it with `jq -c '.[]'`";
+                return Err(self.stop(format!("{cause}. {FORMAT}")));
             }
             if !line.is_empty() {
                 return Ok(Some((self.number, Ok(line.to_owned().into()))));
             }
         }
+    }
+
+    /// Ends the input for the other senders too, and returns `error`.
+    fn stop(&mut self, error: String) -> String {
+        self.reader = Box::new(std::io::empty());
+        error
     }
 }

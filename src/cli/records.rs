@@ -357,20 +357,18 @@ fn reject(args: &RejectArgs) -> Result<(), CliError> {
 
 /// Reads a JSON response from a file or standard input.
 fn response(file: &Path) -> Result<Value, CliError> {
-    let text =
-        read_input(file, RESPONSE_MAX, "to resolve its rows, save it as CSV and use --file")?;
+    let text = read_input(file, RESPONSE_MAX)?;
     serde_json::from_str(&text).map_err(|error| {
         CliError::Message(format!("{}: not a JSON document: {error}", file.display()))
     })
 }
 
-/// Reads a file, or standard input if its name is `-`. `advice` is for a workbook.
-fn read_input(file: &Path, max: usize, advice: &str) -> Result<String, CliError> {
+/// Reads a file, or standard input if its name is `-`.
+fn read_input(file: &Path, max: usize) -> Result<String, CliError> {
     let text = match file.to_str() {
         Some("-") => text_file::decode(std::io::stdin().lock(), max),
         _ => text_file::read(file, max),
     };
-    let text = text.map_err(|error| text_file::explain(&error, advice));
     text.map_err(|error| CliError::Message(format!("{}: {error}", file.display())))
 }
 

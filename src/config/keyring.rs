@@ -119,10 +119,8 @@ fn mac<const N: usize>(key: &hmac::Key, message: &[u8]) -> [u8; N] {
 
 /// Parses exactly `N` bytes of hexadecimal digits, in either case.
 pub(crate) fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let digits = text.chars().take(2 * N + 1).map(|digit| digit.to_digit(16));
-    let digits: Vec<u32> = digits.collect::<Option<_>>()?;
-    (digits.len() == 2 * N)
-        .then(|| std::array::from_fn(|at| (digits[2 * at] * 16 + digits[2 * at + 1]) as u8))
+    let mut bytes = [0; N];
+    hex::decode_to_slice(text, &mut bytes).ok().map(|()| bytes)
 }
 
 #[cfg(test)]

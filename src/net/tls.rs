@@ -15,6 +15,7 @@ pub(crate) use client_cert::{ClientCertFiles, is_certificate_rejection};
 pub(crate) use expiry::InUse;
 pub(crate) use peers::PeerFiles;
 pub(crate) use peers::PeerIdentity;
+use self::pem::PemError;
 pub(crate) use server::{ClientCerts, ServerFiles};
 pub(crate) use server::{HTTP_2, ServerTls, names};
 pub(crate) use socket::Socket;
@@ -37,14 +38,14 @@ pub enum TlsError {
     #[error("the system trust store has no CA certificates; specify a CA file")]
     NoSystemRoots,
     /// A file cannot be read as PEM.
-    #[error("({}) cannot be read as PEM {what}: {}", .file.display(), pem::describe(.error))]
+    #[error("({}) cannot be read as PEM {what}: {error}", .file.display())]
     Unreadable {
         /// The file.
         file: PathBuf,
         /// The expected contents.
         what: &'static str,
         /// The underlying error.
-        error: rustls::pki_types::pem::Error,
+        error: PemError,
     },
     /// There is no certificate in a file.
     #[error("({}) contains no certificate", .0.display())]

@@ -84,7 +84,7 @@ fn is_router_rejection(
 
 /// Returns the first 8 bytes of the SHA-256 of `path`, in hexadecimal.
 fn digest(path: &str) -> Vec<u8> {
-    Sha256::digest(path)[..8].iter().flat_map(|it| format!("{it:02x}").into_bytes()).collect()
+    hex::encode(&Sha256::digest(path)[..8]).into_bytes()
 }
 
 /// Whether `decided` replays a response that a router may have sent. This check needs no I/O, and

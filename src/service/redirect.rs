@@ -113,5 +113,5 @@ fn digest(url: &Url) -> String {
     let mut text = form_urlencoded::Serializer::new(String::new());
     text.append_key_only(&spelling::outline(url.path()));
     text.extend_pairs(url.query_pairs());
-    Sha256::digest(text.finish())[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(text.finish())[..8])
 }

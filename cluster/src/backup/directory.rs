@@ -342,8 +342,7 @@ impl ShardFile {
         let file = file.into_inner().map_err(io::IntoInnerError::into_error);
         file.and_then(|file| file.sync_all()).map_err(failed("write", &path))?;
         let sha256 = finished(digest);
-        let mark: String = sha256[..8].iter().map(|byte| format!("{byte:02x}")).collect();
-        let named = path.with_extension(mark);
+        let named = path.with_extension(hex::encode(&sha256[..8]));
         fs::rename(&path, &named).map_err(failed("rename to", &named))?;
         let dir = named.parent().unwrap_or(Path::new("."));
         sync(dir)?;

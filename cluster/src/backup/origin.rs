@@ -39,7 +39,7 @@ impl Origin {
 }
 
 pub(super) fn hex(cluster: ClusterId) -> String {
-    format!("{:032x}", u128::from_be_bytes(cluster))
+    hex::encode(cluster)
 }
 
 /// The name of a constant that every cluster has which descends from `cluster` by restores. Backups

@@ -1,6 +1,5 @@
 //! Replica digests, for consistency checks.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
@@ -50,10 +49,6 @@ pub(in crate::api) async fn digest(
     let Some(found) = api.backend.digest(ShardId(shard)).await? else {
         return Err(Problem::new(Code::NotFound, "this process has no replica of the shard"));
     };
-    let digest = found.digest.iter().fold(String::with_capacity(64), |mut text, byte| {
-        // Writing to a `String` cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    });
+    let digest = hex::encode(found.digest);
     Ok(rendered(&DigestResponse { shard, applied_index: found.applied_index, digest }))
 }

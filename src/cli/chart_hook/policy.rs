@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use super::kubernetes::ResourcePath;
 use super::{AUTHOR, Hook, Obstacle};
-use crate::cli::{FIRST_AUTHOR, hex};
+use crate::cli::FIRST_AUTHOR;
 use crate::service::policy::{self, ApplyError, PolicyUpdate, difference, widened_access};
 
 const ANNOTATION: &str = "oncegate/applied-policy";
@@ -35,7 +35,7 @@ enum Verdict {
 }
 
 fn digest(text: &str) -> String {
-    hex(&Sha256::digest(text))
+    hex::encode(Sha256::digest(text))
 }
 
 /// `previous` is the digest of the release's previous policy.

@@ -16,7 +16,7 @@ use cluster::placement::SLOTS;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::cli::{CliError, DEFAULT_POLICY, hash_key, hex, print_warnings, read_text};
+use crate::cli::{CliError, DEFAULT_POLICY, hash_key, print_warnings, read_text};
 use crate::config::keyring::Keyring;
 use crate::config::process::regions::two_regions_warning;
 use crate::config::process::upstream::parse_upstream_url;
@@ -142,7 +142,7 @@ fn writable(args: &InitArgs) -> Vec<PathBuf> {
 
 pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
     check(args)?;
-    let key = hex(&rand::random::<[u8; 32]>()) + "\n";
+    let key = hex::encode(rand::random::<[u8; 32]>()) + "\n";
     let (policy, token) = policy(args, &key)?;
     let mut files = vec![
         ("cluster.secret".to_owned(), hash_key::generate()),
@@ -304,7 +304,7 @@ fn policy(args: &InitArgs, key: &str) -> Result<(String, Option<String>), CliErr
         text += &format!("[encryption]\nrequired_key = \"{id}\"\n\n");
     }
     let token = (!tables.contains_key("admin")).then(hash_key::generate);
-    if let Some(digest) = token.as_ref().map(|token| hex(&Sha256::digest(token))) {
+    if let Some(digest) = token.as_ref().map(|token| hex::encode(Sha256::digest(token))) {
         text += &format!("[[admin]]\nname = \"ops\"\ntoken_sha256 = \"{digest}\"\n");
         text += "role = \"operator\"\n";
     }

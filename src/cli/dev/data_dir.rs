@@ -10,8 +10,8 @@ use cluster::meta::Home;
 use cluster::placement::SLOTS;
 use sha2::{Digest, Sha256};
 
+use crate::cli::CliError;
 use crate::cli::data_dir::ADMIN_TOKEN;
-use crate::cli::{CliError, hex};
 use crate::config::encryption::EncryptionSettings;
 use crate::service::encryption::Encryption;
 
@@ -65,7 +65,7 @@ fn secret_file(data_dir: &Path, name: &str) -> Result<PathBuf, CliError> {
     match made {
         Ok(mut file) => {
             let random: [u8; SECRET_BYTES] = rand::random();
-            file.write_all(hex(&random).as_bytes())
+            file.write_all(hex::encode(random).as_bytes())
                 .and_then(|()| file.sync_all())
                 .map_err(at_path)?;
         }

@@ -77,7 +77,7 @@ pub(super) fn run(args: &ResolveArgs, file: &Path) -> Result<(), CliError> {
     let ResolveArgs { released, force, new_key, abandon, dry_run, .. } = *args;
     let defaults =
         Defaults { released, reason: args.reason.as_deref(), force, new_key, abandon, dry_run };
-    let text = read_input(file, FILE_BYTES_MAX, "save the sheet as CSV")?;
+    let text = read_input(file, FILE_BYTES_MAX)?;
     let rows = parse(&text, &defaults, &file.display().to_string())?;
     if !rows.is_empty() && rows.iter().all(|row| row.verdict.is_none()) {
         return Err(CliError::Message(format!("{}: no row has a \"verdict\"", file.display())));

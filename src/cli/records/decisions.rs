@@ -56,6 +56,7 @@ type Row = (usize, Result<Decision, String>);
 
 /// Returns all rows, including those without a verdict, or an error for each invalid one.
 pub(super) fn parse(text: &str, defaults: &Defaults<'_>) -> Result<Vec<Decision>, Vec<String>> {
+    // After CRLF the CSV reader reports a row's line one too low, and it counts no lone CR.
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let rows = match text.trim_start().chars().next() {
         None | Some('{') => ndjson_rows(&text),

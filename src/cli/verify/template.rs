@@ -11,7 +11,7 @@ use super::server::Server;
 use super::{VerifyArgs, failed, shell};
 use crate::cli::policy::explain::report;
 use crate::cli::request_args::parse_header;
-use crate::cli::{CliError, hex, key_field};
+use crate::cli::{CliError, key_field};
 use crate::config::{Field, OperationSettings, Policy, Source};
 use crate::gateway::dry_run::{DryRun, Verdict};
 use crate::net::rpc::RpcProtocol;
@@ -40,7 +40,7 @@ impl Ids {
     /// `{id}` is valid as a string and as a 32-bit integer.
     pub(super) fn new() -> Self {
         let id = rand::random_range(1_000_000_000..i32::MAX).to_string();
-        let digits = hex(&rand::random::<[u8; 15]>());
+        let digits = hex::encode(rand::random::<[u8; 15]>());
         let [a, b, c, d, e] = [0..8, 8..12, 12..15, 15..18, 18..30].map(|it| &digits[it]);
         Self([("{id}", id), ("{uuid}", format!("{a}-{b}-4{c}-a{d}-{e}"))])
     }

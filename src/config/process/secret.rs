@@ -42,9 +42,6 @@ fn check_variable(section: &Section<'_>, secret: &Secret) {
 }
 
 /// Reads the cluster secret, trimming surrounding whitespace.
-///
-/// Earlier releases count a byte order mark as part of the secret, so the raw bytes remain the
-/// secret, and the decoded text is accepted as well.
 fn secret_file(section: &Section<'_>, setting: &'static str) -> Option<Secret> {
     let name = section.text(setting)?;
     if let Some(list) = SecretList::read(name.value) {
@@ -60,17 +57,22 @@ fn secret_file(section: &Section<'_>, setting: &'static str) -> Option<Secret> {
         }
     };
     warn_if_readable(section.findings, &name.at, &path);
-    let secret = Secret::new(bytes.trim_ascii().to_vec());
+    let secret = from_contents(&bytes);
     if secret.is_none() {
         let message =
             format!("({}) must hold at least {} bytes", path.display(), Secret::BYTES_MIN);
         section.wrong_value(setting, &message);
     }
-    let text = text_file::decode(bytes.as_slice(), usize::MAX).unwrap_or_default();
-    match Secret::new(text.trim_ascii().into()) {
-        Some(decoded) => Some(secret?.with_fallback(&decoded)),
-        None => secret,
-    }
+    secret
+}
+
+/// The secret is the file's text, whichever editor has saved it. Random bytes are not text, even if
+/// they start like a byte order mark, and count as they are.
+fn from_contents(bytes: &[u8]) -> Option<Secret> {
+    let secret = |bytes: &[u8]| Secret::new(bytes.trim_ascii().to_vec());
+    let text = text_file::decode(bytes, usize::MAX).ok();
+    let text = text.filter(|text| !text.contains(char::REPLACEMENT_CHARACTER));
+    text.and_then(|text| secret(text.as_bytes())).or_else(|| secret(bytes))
 }
 
 /// The first value, with the others that admit peers as fallbacks.
@@ -78,4 +80,26 @@ fn listed_secrets(list: &SecretList) -> Result<Secret, String> {
     let secrets = list.admitting().map(|value| Secret::new(value.into()));
     let secret = secrets.reduce(|first, next| Some(first?.with_fallback(&next?))).flatten();
     secret.ok_or_else(|| format!("each secret needs at least {} bytes", Secret::BYTES_MIN))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::text_file::tests::accepted_forms;
+
+    #[test]
+    fn text_is_one_secret_in_every_encoding() {
+        for bytes in accepted_forms("0123456789abcdef\r\n") {
+            assert_eq!(from_contents(&bytes), Secret::new(b"0123456789abcdef".to_vec()));
+        }
+    }
+
+    #[test]
+    fn binary_secret_keeps_its_bytes() {
+        // After a mark, the bytes 0xdc 0xdc are a lone surrogate, or invalid UTF-8.
+        for start in [&b"\0"[..], b"\xff\xfe", b"\xfe\xff", b"\xef\xbb\xbf"] {
+            let bytes = [start, &[0xdc; 30]].concat();
+            assert_eq!(from_contents(&bytes).unwrap().as_bytes(), bytes);
+        }
+    }
 }

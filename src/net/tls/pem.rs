@@ -5,40 +5,70 @@ use std::io;
 use std::path::Path;
 
 use memchr::memmem;
-use rustls::pki_types::pem::{self, PemObject};
+use pem::Pem;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
+use thiserror::Error;
 
 use super::{TlsError, provider};
 use crate::net::text_file;
 
 const BYTES_MAX: usize = 64 << 20;
 
-const BEGIN: &[u8] = b"-----BEGIN ";
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+/// Why a PEM file is unusable. No variant holds an error of the parser, which can quote a key.
+#[derive(Debug, Error)]
+pub(crate) enum PemError {
+    /// The file cannot be read.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The file has no section, and is not text.
+    #[error("it is binary, such as DER, or its encoding is not UTF-8. Convert it to PEM in UTF-8")]
+    NotText,
+    /// The file was copied from a JSON string or an environment variable.
+    #[error(r"it has the two characters \n where its line breaks should be")]
+    EscapedLineBreaks,
+    /// A section is incomplete.
+    #[error("a section is cut off or damaged. Each needs a BEGIN line, Base64 and an END line")]
+    Damaged,
+    /// The key is encrypted.
+    #[error("the key has a passphrase. Remove it with `openssl pkey -in KEY -out NEW_KEY`")]
+    Passphrase,
+    /// No section is a private key.
+    #[error("it contains no private key")]
+    NoKey,
+    /// The key's certificate has this position in the chain, counted from 1.
+    #[error(
+        "the private key belongs to certificate {0} in the file. Put that one first, and the \
+         certificates of its CAs after it"
+    )]
+    WrongOrder(usize),
+}
 
 /// The certificates of a PEM file, at least one.
 pub(super) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let unreadable =
-        |error| TlsError::Unreadable { file: file.to_owned(), what: "certificates", error };
-    let text = read(file).map_err(unreadable)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    match (found.map_err(without_contents), escaped_line_breaks(&text)) {
-        (Ok(found), _) if !found.is_empty() => Ok(found),
-        (_, Some(cause)) | (Err(cause), None) => Err(unreadable(cause)),
-        (Ok(_), None) => Err(TlsError::Empty(file.to_owned())),
-    }
+    let sections = sections(file).map_err(unreadable(file, "certificates"))?;
+    let certificates = sections.into_iter().filter(|section| section.tag() == "CERTIFICATE");
+    let found: Vec<_> = certificates.map(|section| section.into_contents().into()).collect();
+    if found.is_empty() { Err(TlsError::Empty(file.to_owned())) } else { Ok(found) }
 }
 
-/// The private key of a PEM file.
+/// The first private key of a PEM file.
 pub(super) fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let unreadable =
-        |error| TlsError::Unreadable { file: file.to_owned(), what: "private key", error };
-    let text = read(file).map_err(unreadable)?;
-    PrivateKeyDer::from_pem_slice(&text)
-        .map_err(without_contents)
-        .map_err(|error| passphrase(&text).or_else(|| escaped_line_breaks(&text)).unwrap_or(error))
-        .map_err(unreadable)
+    let first_key = |sections: Vec<Pem>| {
+        let mut absence = PemError::NoKey;
+        for section in sections {
+            let der = section.contents().to_vec();
+            match section.tag() {
+                "PRIVATE KEY" => return Ok(PrivateKeyDer::Pkcs8(der.into())),
+                "RSA PRIVATE KEY" => return Ok(PrivateKeyDer::Pkcs1(der.into())),
+                "EC PRIVATE KEY" => return Ok(PrivateKeyDer::Sec1(der.into())),
+                "ENCRYPTED PRIVATE KEY" => absence = PemError::Passphrase,
+                _ => {}
+            }
+        }
+        Err(absence)
+    };
+    sections(file).and_then(first_key).map_err(unreadable(file, "private key"))
 }
 
 /// Fails if `key` belongs to a later certificate of `chain`, which was read from `file`. TLS
@@ -53,74 +83,34 @@ pub(super) fn check_order(
     };
     match chain.iter().position(has_key) {
         None | Some(0) => Ok(()),
-        Some(index) => {
-            let error = mistake(&format!(
-                "the private key belongs to certificate {} in the file. Put that one first, and \
-                 the certificates of its CAs after it",
-                index + 1
-            ));
-            Err(TlsError::Unreadable { file: file.to_owned(), what: "certificates", error })
-        }
+        Some(index) => Err(unreadable(file, "certificates")(PemError::WrongOrder(index + 1))),
     }
 }
 
-/// The text of an error, without the label that the library puts before an I/O error.
-pub(super) fn describe(error: &pem::Error) -> String {
-    match error {
-        pem::Error::Io(error) if error.kind() == io::ErrorKind::Other => error.to_string(),
-        error => error.to_string(),
+fn unreadable(file: &Path, what: &'static str) -> impl FnOnce(PemError) -> TlsError {
+    move |error| TlsError::Unreadable { file: file.to_owned(), what, error }
+}
+
+fn sections(file: &Path) -> Result<Vec<Pem>, PemError> {
+    // Bytes, not a string: the text between sections may be in any encoding.
+    let text = text_file::decode_bytes(File::open(file)?, BYTES_MAX)?;
+
+    // The parser ignores what precedes BEGIN on its line, so it would trust a CA that is commented
+    // out. It also takes a blank line for the end of a section's headers.
+    let lines = text.split(|byte| b"\r\n".contains(byte)).map(<[u8]>::trim_ascii);
+    let lines: Vec<_> =
+        lines.filter(|line| line.first().is_some_and(|byte| *byte != b'#')).collect();
+    let text = lines.join(&b'\n');
+
+    let count = |words: &str| memmem::find_iter(&text, words).count();
+    let begun = count("-----BEGIN ");
+    match pem::parse_many(&text) {
+        _ if begun == 0 && text.contains(&0) => Err(PemError::NotText),
+        // The parser silently drops a last section that is cut off.
+        Ok(sections) if sections.len() == begun => Ok(sections),
+        // OpenSSL's older format, whose headers are not Base64.
+        _ if count("Proc-Type: 4,ENCRYPTED") > 0 => Err(PemError::Passphrase),
+        _ if count(r"\n-----END ") > 0 => Err(PemError::EscapedLineBreaks),
+        _ => Err(PemError::Damaged),
     }
-}
-
-/// Reads bytes, not a string: comments between PEM sections may be in any encoding.
-fn read(file: &Path) -> Result<Vec<u8>, pem::Error> {
-    let read = File::open(file).and_then(|file| text_file::decode_bytes(file, BYTES_MAX));
-    read.map(|text| separate_sections(&text)).map_err(pem::Error::Io)
-}
-
-/// Moves each section to the start of a line. `cat leaf.pem chain.pem` joins two of them if the
-/// first file has no final newline, and the parser would silently skip the second.
-fn separate_sections(text: &[u8]) -> Vec<u8> {
-    let mut separated = Vec::with_capacity(text.len());
-    for line in text.split_inclusive(|byte| *byte == b'\n') {
-        let start = memmem::find(line, BEGIN)
-            .filter(|start| line.starts_with(b"-----END ") || &line[..*start] == BYTE_ORDER_MARK);
-        match start {
-            Some(start) => separated.extend([&line[..start], b"\n", &line[start..]].concat()),
-            None => separated.extend(line),
-        }
-    }
-    separated
-}
-
-/// Recognizes the encrypted keys of PKCS #8 and of OpenSSL's older format.
-fn passphrase(text: &[u8]) -> Option<pem::Error> {
-    let has = |words: &str| memmem::find(text, words.as_bytes()).is_some();
-    (has("BEGIN ENCRYPTED PRIVATE KEY") || has("Proc-Type: 4,ENCRYPTED")).then(|| {
-        mistake("the key has a passphrase. Remove it with `openssl pkey -in KEY -out NEW_KEY`")
-    })
-}
-
-/// Recognizes a file that was copied from a JSON string or an environment variable.
-fn escaped_line_breaks(text: &[u8]) -> Option<pem::Error> {
-    memmem::find(text, br"\n-----END ")
-        .map(|_| mistake(r"it has the two characters \n where its line breaks should be"))
-}
-
-/// The library's errors quote a line, which is the whole key if the line breaks have been lost.
-fn without_contents(error: pem::Error) -> pem::Error {
-    match error {
-        pem::Error::MissingSectionEnd { .. } => {
-            mistake("a section has no END line. The file is cut off, or has lost its line breaks")
-        }
-        pem::Error::IllegalSectionStart { .. } => {
-            mistake("a BEGIN line has further text. The file may have lost its line breaks")
-        }
-        error => error,
-    }
-}
-
-/// [`TlsError`] is public and exhaustive, so a cause travels as the text of an I/O error.
-fn mistake(cause: &str) -> pem::Error {
-    pem::Error::Io(io::Error::other(cause))
 }

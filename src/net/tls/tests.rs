@@ -3,10 +3,12 @@
 use std::fs;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rustls::pki_types::PrivateKeyDer;
 use tempfile::TempDir;
 
 use super::*;
 use crate::net::file_watch::Files;
+use crate::net::text_file::tests::accepted_forms;
 
 /// A test CA and a directory for the files it issues.
 pub(crate) struct Authority {
@@ -75,23 +77,62 @@ fn chain_is_read_whole_however_its_files_were_joined() {
         (format!("{} {}{ca}", leaf.trim_end(), ca.trim_end()), 3),
         (format!("{}{ca}", leaf.trim_end()).replace('\n', "\r\n"), 2),
         (format!("{leaf}\u{feff}{ca}"), 2),
+        (format!("{leaf}{ca}").replace('\n', "\n\n"), 2),
         (format!("{leaf}{commented}"), 1),
+        (format!("{leaf}#{ca}"), 1),
     ] {
-        fs::write(&leaf_file, &text).unwrap();
-        assert_eq!(pem::certificates(&leaf_file).unwrap().len(), expected, "{text}");
+        for bytes in accepted_forms(&text) {
+            fs::write(&leaf_file, bytes).unwrap();
+            assert_eq!(pem::certificates(&leaf_file).unwrap().len(), expected, "{text}");
+        }
+    }
+
+    fs::write(&leaf_file, [b"subject=Caf\xe9\n", leaf.as_bytes()].concat()).unwrap();
+    assert_eq!(pem::certificates(&leaf_file).unwrap().len(), 1);
+}
+
+#[test]
+fn key_is_read_without_its_line_breaks_and_after_other_sections() {
+    let files = Authority::new();
+    let (cert_file, key_file) = files.issue("server", &["shop"]);
+    let [leaf, key] = [&cert_file, &key_file].map(|file| fs::read_to_string(file).unwrap());
+    let expected = pem::private_key(&key_file).unwrap();
+    for text in [key.replace('\n', " "), key.replacen("-----\n", "-----", 1), leaf + &key] {
+        fs::write(&key_file, text).unwrap();
+        assert_eq!(pem::private_key(&key_file).unwrap(), expected);
     }
 }
 
 #[test]
-fn error_names_the_mistake_in_a_file() {
+fn label_of_a_key_selects_its_format() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("key.pem");
+    for (label, expected) in [
+        ("PRIVATE KEY", PrivateKeyDer::Pkcs8(vec![1].into())),
+        ("RSA PRIVATE KEY", PrivateKeyDer::Pkcs1(vec![1].into())),
+        ("EC PRIVATE KEY", PrivateKeyDer::Sec1(vec![1].into())),
+    ] {
+        fs::write(&file, format!("-----BEGIN {label}-----\nAQ==\n-----END {label}-----\n"))
+            .unwrap();
+        assert_eq!(pem::private_key(&file).unwrap(), expected);
+    }
+}
+
+#[test]
+fn error_names_the_mistake_in_a_file_and_quotes_nothing() {
     let authority = Authority::new();
     let read = |file: &PathBuf| fs::read_to_string(file).unwrap();
     let ca = read(&authority.ca_file());
     let legacy_encryption = "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n";
     type Edit<'a> = &'a dyn Fn(String) -> String;
-    let edits: [(bool, Edit<'_>, &str); 8] = [
-        (true, &|key| key.replace('\n', " "), "lost its line breaks"),
-        (true, &|key| key.replacen("-----\n", "-----", 1), "lost its line breaks"),
+    let edits: [(bool, Edit<'_>, &str); 12] = [
+        (true, &|key| key[..100].to_owned(), "cut off"),
+        // The parser's error for this one has the whole key as the section's label.
+        (true, &|key| key.replacen("-----\n", "", 1) + &key, "damaged"),
+        (true, &|key| key.chars().flat_map(|letter| [letter, '\0']).collect(), "not UTF-8"),
+        (false, &|leaf| format!("{leaf}{}", &ca[..200]), "cut off"),
+        (false, &|leaf| format!("{}\n{ca}", &leaf[..200]), "cut off"),
+        (false, &|leaf| format!("{leaf}{}", ca.replace('\n', "\\n")), "the two characters \\n"),
         (false, &|leaf| leaf[..200].to_owned(), "cut off"),
         (true, &|key| key.replace("PRIVATE", "ENCRYPTED PRIVATE"), "key: the key has a passphrase"),
         (true, &|key| key.replacen("KEY-----\n", legacy_encryption, 1), "has a passphrase"),
@@ -102,9 +143,12 @@ fn error_names_the_mistake_in_a_file() {
     for (is_key, edit, expected) in edits {
         let files = authority.server(None);
         let file = if is_key { &files.key_file } else { &files.cert_file };
-        fs::write(file, edit(read(file))).unwrap();
-        let error = files.read().map(drop).unwrap_err().to_string();
-        assert!(error.contains(expected), "{error}");
+        let original = read(file);
+        fs::write(file, edit(original.clone())).unwrap();
+        let error = files.read().map(drop).unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
+        let first_line = original.lines().nth(1).unwrap();
+        assert!(!format!("{error} {error:?}").contains(&first_line[..16]), "{error:?}");
     }
 }
 

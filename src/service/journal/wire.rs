@@ -84,6 +84,6 @@ pub(crate) fn new_key(journal: &Journal) -> Option<String> {
     let input = format!("{key:032x}\n{began}\n{}\n{}", decision.step, decision.start);
     let mut bytes: [u8; 16] = *Sha256::digest(input).first_chunk()?;
     (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
-    let hex = format!("{:032x}", u128::from_be_bytes(bytes));
+    let hex = hex::encode(bytes);
     Some([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-"))
 }

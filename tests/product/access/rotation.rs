@@ -153,7 +153,7 @@ fn peer_tls_is_enabled_by_rolling_restart() {
 }
 
 #[test]
-fn a_secret_with_a_byte_order_mark_matches_the_plain_text_and_keeps_its_bytes() {
+fn a_secret_with_a_byte_order_mark_matches_the_plain_text() {
     run(async {
         let (mut cluster, _upstream) = prepare().await;
         let folder = cluster.folder.path().to_owned();
@@ -166,7 +166,7 @@ fn a_secret_with_a_byte_order_mark_matches_the_plain_text_and_keeps_its_bytes() 
         }
         start_all(&mut cluster).await;
         let (process, _) = oncegate::config::Process::load(&folder.join("1.toml")).unwrap();
-        assert_eq!(process.cluster.secret.as_bytes(), marked.trim_ascii().as_bytes());
+        assert_eq!(process.cluster.secret.as_bytes(), plain.trim_ascii().as_bytes());
     });
 }
 

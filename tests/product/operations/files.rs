@@ -45,7 +45,10 @@ fn files_with_a_byte_order_mark_work_like_clean_ones() {
                 "response": { "status": 201, "json": "café" },
             });
             write(&cluster, "token", &windows_forms("ops\n")[form]);
-            write(&cluster, "keys", &windows_forms(&format!("{line}\n\n"))[form]);
+            // Two exports that were joined, each with its mark.
+            let exports = ["\n".to_owned(), format!("{line}\n\n")];
+            let exports = exports.map(|export| windows_forms(&export)[form].clone());
+            write(&cluster, "keys", exports.concat());
             write(&cluster, "next.toml", &windows_forms(&rules())[form]);
             cluster.cli(&format!("records import keys {api}")).await.unwrap();
             cluster.cli(&format!("policy apply next.toml {api}")).await.unwrap();
@@ -59,8 +62,12 @@ fn files_with_a_byte_order_mark_work_like_clean_ones() {
         write(&cluster, "keys", b"{\"key\":\"caf\xe9\"}\n");
         let error = cluster.cli(&format!("records import keys {api}")).await.unwrap_err();
         assert!(error.contains("line 1: it is not valid UTF-8"), "{error}");
-        for (file, text, cause) in [("keys", "[\n{}\n]", "JSON array"), ("token", "\n", "is empty")]
-        {
+        for (file, text, cause) in [
+            ("keys", "[\n{}\n]", "JSON array"),
+            ("keys", "PK\x03\x04\x14\0\n\0\n", "is a workbook"),
+            ("keys", "{\0}\0\n\0{\0}\0\n\0", "another encoding"),
+            ("token", "\n", "is empty"),
+        ] {
             write(&cluster, file, text);
             let error = cluster.cli(&format!("records import keys {api}")).await.unwrap_err();
             assert!(error.contains(cause) && !error.contains("line 2"), "{error}");

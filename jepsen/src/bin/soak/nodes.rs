@@ -163,7 +163,7 @@ pub(crate) async fn crash(nodes: &[Node]) -> Result {
 
 fn write_configuration(dir: &Path, nodes: &[Node]) -> Result {
     let secret = dir.join("cluster.secret");
-    fs::write(&secret, hex(&rand::random::<[u8; 32]>()))?;
+    fs::write(&secret, hex::encode(rand::random::<[u8; 32]>()))?;
     fs::set_permissions(&secret, fs::Permissions::from_mode(0o600))?;
     let peers = nodes.iter().map(|Node { id, peer, .. }| {
         format!(r#"{{ id = {id}, addr = "{peer}", region = "region-{id}" }}"#)
@@ -187,16 +187,12 @@ fn policy(plan: &Plan) -> String {
         "[defaults]\nshort_retention = true\n\
          retry_budget = { attempts = 2, max_backoff = \"1s\" }\n\n"
     });
-    let [key, token] = [API_KEY, ADMIN_TOKEN].map(|secret| hex(&Sha256::digest(secret)));
+    let [key, token] = [API_KEY, ADMIN_TOKEN].map(|secret| hex::encode(Sha256::digest(secret)));
     format!(
         "{defaults}[[tenant]]\nname = \"soak\"\n\
          credentials = [{{ name = \"soak\", api_key_sha256 = \"{key}\", use = [\"claims\"] }}]\n\n\
          [[admin]]\nname = \"soak\"\ntoken_sha256 = \"{token}\"\nrole = \"operator\"\n"
     )
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn high_water_mark(child: &Child) -> Option<u64> {
