@@ -17,7 +17,7 @@ use crate::auth::admin::Admins;
 use crate::auth::tenant::Tenants;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::config::terms::{self, TermsPage};
-use crate::config::{Policy, ProcessOptions};
+use crate::config::{Policy, RuntimeSettings};
 use crate::problem::{Code, Problem};
 use crate::service::audit::Imports;
 use crate::service::backend::Store;
@@ -67,8 +67,8 @@ pub(crate) struct ProcessState {
 }
 
 impl ProcessState {
-    pub(crate) fn new(options: &ProcessOptions) -> Self {
-        let (local_admin, reconciler) = (options.local_admin, options.reconciler.clone());
+    pub(crate) fn new(settings: &RuntimeSettings) -> Self {
+        let (local_admin, reconciler) = (settings.local_admin, settings.reconciler.clone());
         Self { admins: Admins::default(), local_admin, reconciler }
     }
 }

@@ -16,7 +16,7 @@ use thiserror::Error;
 use tracing::Level;
 
 use self::log_args::LogArgs;
-use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Process, ProcessOptions};
+use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Process};
 use crate::net::tls::PeerIdentity;
 use crate::server::{ServerError, systemd};
 use crate::service::policy::document;
@@ -260,18 +260,14 @@ fn bind(addr: SocketAddr, what: &str) -> Result<TcpListener, CliError> {
 }
 
 /// Loads the peer TLS configuration, if any.
-fn peer_tls(
-    process: &Process,
-    is_node: bool,
-    options: &ProcessOptions,
-) -> Result<Option<PeerTls>, CliError> {
-    if let Some(demands) = process.peer_demands(options) {
+fn peer_tls(process: &Process, is_node: bool) -> Result<Option<PeerTls>, CliError> {
+    if let Some(demands) = process.peer_demands() {
         demands.register();
     }
-    let files = process.peer_tls.clone();
-    let tls = files.map(|files| PeerIdentity { files, is_node }.start()).transpose();
+    let Some(settings) = &process.peer_tls else { return Ok(None) };
+    let tls = PeerIdentity { files: settings.files.clone(), is_node }.start();
     let tls = tls.map_err(|error| CliError::Message(format!("\"peer_tls\" {error}")))?;
-    Ok(tls.map(|tls| tls.allow_plaintext(options.network.allow_plaintext)))
+    Ok(Some(tls.allow_plaintext(settings.allow_plaintext)))
 }
 
 /// An environment variable, unless it is unset or empty.

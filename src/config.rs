@@ -3,32 +3,31 @@
 //! A file is parsed once into these types, or rejected with diagnostics that give file, line,
 //! column and rule. Unknown settings are errors.
 
-use std::collections::{BTreeSet, HashMap};
-use std::net::SocketAddr;
-use std::num::NonZeroU32;
+use std::collections::{BTreeMap, HashMap};
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use cluster::{NodeId, Peer, Quota, Secret};
-use http::{HeaderName, StatusCode, Uri};
-use protocol::Millis;
-use protocol::fields::JsonPointer;
-use protocol::fingerprint::Rules;
-use protocol::policy::{ResponseSource, StoreRules};
-use protocol::record::{OnUnknown, RecordPolicy, Retention};
+use cluster::meta::Zones;
+use cluster::{Address, Addresses, NodeId, Peer, Quota, Secret};
+use http::HeaderName;
+use protocol::policy::ResponseSource;
+use protocol::record::Retention;
 
-use crate::net::tls::{ClientTls, PeerFiles, ServerFiles};
-use crate::problem::Style;
+use self::process::upstream::{UpstreamSettings, UpstreamTimeouts};
+use crate::net::listener::ClientTimeouts;
+use crate::net::tls::{PeerFiles, ServerFiles};
 
 pub(crate) use auth::TENANT_PLACEHOLDER;
-pub(crate) use auth::options::{
-    AuthOptions, CredentialSource, Endpoint, ForwardAuth, ForwardCaller, ForwardTarget,
-    ForwardTenant, JwtOptions, Passthrough, Rotation,
+#[cfg(test)]
+pub(crate) use auth::settings::SharedSecret;
+pub(crate) use auth::settings::{
+    AuthSettings, CredentialSource, Endpoint, ForwardAuth, ForwardCaller, ForwardTarget,
+    ForwardTenant, JwtKeys, JwtSettings, JwtTenant, Passthrough, Rotation, TrustedHeader,
 };
 pub(crate) use auth::sso::{SSO_PREFIX, SsoSettings};
-pub use auth::{AuthSettings, JwtSettings, SharedSecret, TrustedHeader};
 pub(crate) use operation::KEY_MAX;
 pub(crate) use operation::callers::{CallerKind, Callers};
 pub(crate) use operation::fingerprint::Ignored;
@@ -38,10 +37,12 @@ pub(crate) use operation::redelivery::Redelivery;
 pub(crate) use operation::resume::{JournalDeclaration, STORED_BODY_MAX};
 pub use operation::scope_by::Field;
 pub(crate) use operation::scope_by::Source;
-pub(crate) use operation::settings::{FALLBACK_KEY_HEADER, OperationSettings};
+pub(crate) use operation::settings::FALLBACK_KEY_HEADER;
+pub use operation::settings::OperationSettings;
 pub(crate) use operation::stored::{is_stored_by_prefix, is_stored_header};
 pub(crate) use operation::timing::ResponseTiming;
-pub(crate) use policy::admins::Permission;
+pub(crate) use operation::unknown::UnknownRule;
+pub(crate) use policy::admins::{AdminIdentity, AdminSettings, Permission};
 pub use policy::cors::Cors;
 pub(crate) use policy::homes::HomePlacement;
 pub use policy::homes::HomeSettings;
@@ -49,7 +50,7 @@ pub(crate) use policy::settings_digest::SettingsDigest;
 pub(crate) use policy::tenant_blocks::TenantBlocks;
 pub(crate) use process::address::{is_loopback, parse_peer_address};
 pub use process::address::{parse_upstream, unreachable_addr};
-pub(crate) use process::options::ProcessOptions;
+pub(crate) use process::runtime::RuntimeSettings;
 pub(crate) use process::{API_PORT, FINISH_WITHIN};
 pub(crate) use route::{
     PathParameter, RequestPath, is_target, normalize_path, parse_unlisted, spelling,
@@ -87,15 +88,15 @@ pub struct Process {
     /// The cluster that the process belongs to.
     pub cluster: ClusterSettings,
     /// Node settings; `None` for a stateless gateway.
-    pub node: Option<NodeSettings>,
+    pub(crate) node: Option<NodeSettings>,
     /// Where the claims API, health and metrics are served.
-    pub api: ApiSettings,
+    pub(crate) api: ApiSettings,
     /// Gateway settings, if the process runs one.
-    pub gateway: Option<GatewaySettings>,
+    pub(crate) gateway: Option<GatewaySettings>,
     /// Certificates for peer connections; with `None`, the secret alone authenticates them.
-    pub peer_tls: Option<PeerFiles>,
-    /// The memory limit for buffered bodies.
-    pub body_memory: ByteSize,
+    pub(crate) peer_tls: Option<PeerTlsSettings>,
+    /// The other tables.
+    pub(crate) runtime: RuntimeSettings,
 }
 
 /// `[cluster]`.
@@ -109,6 +110,10 @@ pub struct ClusterSettings {
     pub secret: Secret,
     /// The initial members: one, three or five, with unique IDs.
     pub peers: Vec<Peer>,
+    /// Their addresses, which may be host names.
+    pub(crate) addresses: Addresses,
+    /// Their zones.
+    pub(crate) zones: Zones,
     /// The path of the policy file, if configured.
     pub policy: Option<PathBuf>,
 }
@@ -121,14 +126,20 @@ pub struct NodeSettings {
     /// Where the log and the records are kept.
     pub data_dir: PathBuf,
     /// The listen address for peer connections.
-    pub peer_listen: SocketAddr,
+    pub peer_listen: Address,
+    /// The address of `--advertise`, which no file can set.
+    pub(crate) advertised: Option<Address>,
+    /// By default half the cores, however few shards there are at first.
+    pub(crate) engine_threads: NonZeroUsize,
+    /// The size of the record store's block cache.
+    pub(crate) block_cache: Option<ByteSize>,
 }
 
 /// `[api]`.
 #[derive(Clone, Debug)]
 pub struct ApiSettings {
     /// Where the claims API, health and metrics are served.
-    pub listen: SocketAddr,
+    pub listen: Address,
     /// Listener TLS; `None` for plaintext.
     pub tls: Option<ServerFiles>,
 }
@@ -137,13 +148,15 @@ pub struct ApiSettings {
 #[derive(Clone, Debug)]
 pub struct GatewaySettings {
     /// The listen address for clients.
-    pub listen: SocketAddr,
+    pub listen: Address,
     /// Listener TLS; `None` for plaintext.
     pub tls: Option<ServerFiles>,
-    /// The user's API, or its first replica: `http` or `https`, an authority and a path prefix.
-    pub upstream: Uri,
-    /// Verifies the upstream's certificate. Present for `https` upstreams.
-    pub upstream_tls: Option<ClientTls>,
+    /// Upstreams by service name. The empty name serves requests that match no service.
+    pub(crate) upstreams: BTreeMap<String, UpstreamSettings>,
+    /// Serves the other services. Only `oncegate dev` gives it a replica.
+    pub(crate) fallback_upstream: UpstreamSettings,
+    pub(crate) upstream_timeouts: UpstreamTimeouts,
+    pub(crate) client_timeouts: ClientTimeouts,
     /// The gateway's region, whose stored requests it resends. Proximity is measured.
     pub region: String,
     /// Whether a proxy in front of the application can generate responses.
@@ -152,6 +165,14 @@ pub struct GatewaySettings {
     pub max_request_body: ByteSize,
     /// How long in-flight requests and executions may continue during shutdown.
     pub finish_within: Duration,
+}
+
+/// `[peer_tls]`.
+#[derive(Clone, Debug)]
+pub(crate) struct PeerTlsSettings {
+    pub(crate) files: PeerFiles,
+    /// Whether peers without a certificate may connect.
+    pub(crate) allow_plaintext: bool,
 }
 
 /// `policy.toml`: the cluster-wide configuration.
@@ -164,25 +185,19 @@ pub struct Policy {
     /// Allowed browser origins. `None` leaves CORS to the upstream.
     pub cors: Option<Cors>,
     /// Authentication methods other than API keys.
-    pub auth: AuthSettings,
-    pub(crate) auth_options: AuthOptions,
+    pub(crate) auth: AuthSettings,
     /// The homes that tenants may have. Names are unique.
     pub homes: Vec<HomeSettings>,
-    /// The homes with `survive = "zone"`.
-    pub(crate) confined_homes: BTreeSet<String>,
     /// The tenants. Names and API keys are unique.
     pub tenants: Vec<TenantSettings>,
-    /// The admins whose token gives access to all tenants' records. Names and tokens are unique.
-    pub admins: Vec<AdminSettings>,
-    /// The other admins: groups, and tokens that are limited to tenants.
-    pub(crate) admin_options: policy::admins::AdminOptions,
+    /// The admins. Names and tokens are unique.
+    pub(crate) admins: Vec<AdminSettings>,
+    pub(crate) sso: Option<SsoSettings>,
     /// Home names by tenant.
     at_home: HashMap<String, String>,
     /// The operations, most specific route first.
     operations: Vec<Arc<OperationSettings>>,
     pub(crate) routes: policy::routes::Routes,
-    /// The public views of `operations`.
-    views: Vec<Operation>,
     /// Indexes into `operations`, by name.
     by_name: HashMap<String, usize>,
     /// Likewise, by the entries of `former_names`.
@@ -251,20 +266,9 @@ pub struct CredentialSettings {
     /// SHA-256 of the API key.
     pub api_key_sha256: [u8; 32],
     /// Whether it may call through the gateway.
-    pub gateway: bool,
+    pub(crate) gateway: bool,
     /// Whether it may call the claims API.
     pub claims: bool,
-}
-
-/// A user of the admin API.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AdminSettings {
-    /// The name recorded with the admin's decisions.
-    pub name: String,
-    /// SHA-256 of the token.
-    pub token_sha256: [u8; 32],
-    /// The admin's permissions.
-    pub role: Role,
 }
 
 /// An admin role. Each includes the permissions of those before it.
@@ -274,69 +278,6 @@ pub enum Role {
     Viewer,
     /// Can also make changes, such as resolving and forgetting records.
     Operator,
-}
-
-/// An operation's effective settings, after applying `[defaults]` and `money`.
-#[derive(Clone, Debug)]
-pub struct Operation {
-    /// Its name, a part of its records' names. Empty only for the settings of unlisted routes.
-    pub name: String,
-    /// The route to match; `None` only for the settings of unlisted routes.
-    pub route: Option<Route>,
-    /// Whether a request without a key is refused.
-    pub required: bool,
-    /// The JSON body members that form the key. If set, key headers are ignored. Other fields
-    /// appear as the placeholders `/form:NAME`, `/query:NAME` and `/path:NAME`.
-    pub natural_key: Vec<JsonPointer>,
-    /// The key headers; never empty.
-    pub headers: Vec<HeaderName>,
-    /// Maximum key length in bytes.
-    pub key_max: usize,
-    /// How long a lease lasts, at least [`protocol::lease::LEASE_MIN`].
-    pub lease: Millis,
-    /// The response timeout for clients.
-    pub answer_within: Millis,
-    /// How long an execution may take, at least `lease`.
-    pub max_execution: Millis,
-    /// How an unknown outcome is handled.
-    pub on_unknown: OnUnknown,
-    /// Whether all downstreams deduplicate by key, so a request can safely be resent.
-    pub idempotent_downstream: bool,
-    /// How long outcomes are kept.
-    pub retention: Retention,
-    /// The shortest retention that a caller of the claims API may ask for.
-    pub retention_min: Millis,
-    /// Which parts of a request are fingerprinted.
-    pub fingerprint: Rules,
-    /// How each upstream status is handled.
-    pub store: StoreRules,
-    /// Response headers stored in addition to the defaults.
-    pub store_headers: Vec<HeaderName>,
-    /// The largest response body that is kept.
-    pub max_snapshot: ByteSize,
-    /// The status of `outcome-indeterminate`: 409 or 503.
-    pub indeterminate_status: StatusCode,
-    /// The caller information forwarded to the upstream.
-    pub forward: Forward,
-    /// Whose keys share a key space.
-    pub isolate: Isolate,
-    /// Whether keys are scoped to the operation or the account.
-    pub scope: KeyScope,
-    /// The request fields that partition the key space. A route parameter appears as the query
-    /// parameter `path:NAME`.
-    pub scope_by: Vec<Field>,
-    /// The set of defaults behind these settings.
-    pub profile: Profile,
-    /// Whether a key header must hold an RFC 9651 String, in quotes.
-    pub quoted_keys: bool,
-    /// Whether responses echo the key in `Idempotency-Key`.
-    pub echo_key: bool,
-    /// The format of error responses.
-    pub style: Style,
-    /// The response to a retry of a completed request.
-    pub replay: ReplayMode,
-    /// Whether the gateway enforces idempotency or only observes.
-    pub mode: Mode,
 }
 
 /// What the gateway does with an operation's requests.
@@ -369,8 +310,8 @@ pub enum Isolate {
 /// The caller information forwarded to the upstream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forward {
-    /// Whether a per-generation derived key replaces the client's key.
-    pub derived_key: bool,
+    /// Which key the upstream gets.
+    pub(crate) key: KeyForwarding,
     /// The header that forwards the tenant name. Caller-supplied values are stripped from all
     /// requests, regardless of operation.
     pub tenant_header: Option<HeaderName>,
@@ -378,27 +319,20 @@ pub struct Forward {
     pub authorization: bool,
 }
 
-impl Operation {
-    fn is_observed(&self) -> bool {
-        self.mode == Mode::Shadow
-    }
+/// The values of `forward.key`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyForwarding {
+    /// The client's key.
+    Raw,
+    /// A key that is derived anew for each generation.
+    Derived,
+    /// A derived key that is the same for every generation.
+    Scoped,
+}
 
-    /// The headers that determine a request's key and sub-account.
-    pub fn read_headers(&self) -> impl Iterator<Item = &HeaderName> {
-        let of_fields = self.scope_by.iter().filter_map(|field| match field {
-            Field::Header(name) => Some(name),
-            Field::Json(_) | Field::Query(_) | Field::Form(_) => None,
-        });
-        self.headers.iter().chain(of_fields)
-    }
-
-    /// The policy stored with this operation's records.
-    pub fn record_policy(&self) -> RecordPolicy {
-        RecordPolicy {
-            retention: self.retention,
-            on_unknown: self.on_unknown,
-            max_execution: self.max_execution,
-            expires_unknown: false,
-        }
+impl Forward {
+    /// Whether a derived key replaces the client's key.
+    pub(crate) fn derives_key(&self) -> bool {
+        self.key != KeyForwarding::Raw
     }
 }

@@ -21,16 +21,16 @@ pub struct Peer {
     /// Its id.
     pub id: NodeId,
     /// Where the other nodes reach it. The IP address is unspecified if the node has a host name;
-    /// see [`Node::start_with_addresses`](crate::Node::start_with_addresses).
+    /// see [`NodeConfig::addresses`].
     pub addr: SocketAddr,
     /// The node's region.
     pub region: String,
 }
 
 /// The addresses of `peers`, unless `overrides` has another.
-pub(crate) fn addresses_of(peers: &[Peer], overrides: Addresses) -> Addresses {
+pub(crate) fn addresses_of(peers: &[Peer], overrides: &Addresses) -> Addresses {
     let mut addresses: Addresses = peers.iter().map(|peer| (peer.id, peer.addr.into())).collect();
-    addresses.extend(overrides);
+    addresses.extend(overrides.clone());
     addresses
 }
 
@@ -166,12 +166,6 @@ pub struct NodeConfig {
     /// The initial homes, used only if this node forms the cluster. If they would leave none of
     /// [`NodeConfig::shards`] for other tenants, they get additional shards.
     pub homes: Vec<Home>,
-}
-
-/// Optional settings of a node. They may differ between nodes and between restarts.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct NodeOptions {
     /// Replace the addresses in [`NodeConfig::peers`]. Host names are resolved for each connection.
     pub addresses: Addresses,
     /// Where this node can be reached. If the cluster knows it under another address, the node
@@ -194,6 +188,38 @@ pub struct NodeOptions {
     pub checks_backup: bool,
 }
 
+impl NodeConfig {
+    /// A node without TLS, a first policy, a backup or threads of its own.
+    pub fn new(
+        cluster: String,
+        id: NodeId,
+        data_dir: PathBuf,
+        peers: Vec<Peer>,
+        shards: u16,
+        secret: Secret,
+    ) -> Self {
+        Self {
+            cluster,
+            id,
+            data_dir,
+            peers,
+            shards,
+            secret,
+            tls: None,
+            first_policy: None,
+            homes: Vec::new(),
+            addresses: Addresses::new(),
+            advertised: None,
+            engine_threads: None,
+            block_cache_bytes: None,
+            zones: Zones::new(),
+            confined_homes: BTreeSet::new(),
+            tracks_changes: false,
+            checks_backup: false,
+        }
+    }
+}
+
 /// A standalone gateway's startup configuration.
 #[derive(Clone, Debug)]
 pub struct RemoteConfig {
@@ -201,6 +227,8 @@ pub struct RemoteConfig {
     pub cluster: String,
     /// The nodes.
     pub peers: Vec<Peer>,
+    /// As [`NodeConfig::addresses`].
+    pub addresses: Addresses,
     /// Number of shards of the cluster.
     pub shards: u16,
     /// Authenticates this process to its peers.

@@ -50,7 +50,7 @@ pub use client::traffic::{compare_services, has_lost_services};
 pub use client::wipes::{request_wipe, wipe_progress};
 pub use client::{ClaimOptions, Client};
 pub use clock::{AcceptError, Clock, ClusterTime, SystemClock};
-pub use config::{NodeConfig, NodeOptions, Peer, PeerCertificates, PeerTls, RemoteConfig, Secret};
+pub use config::{NodeConfig, Peer, PeerCertificates, PeerTls, RemoteConfig, Secret};
 pub use control::census::{CensusGroup, CensusPage, CensusRequest};
 pub use control::report::{MemberStatus, NodeStatus, Readiness, ShardStatus};
 pub use control::stats;

@@ -71,7 +71,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::bootstrap::Bootstrapper;
-pub(crate) use self::formation::FoundingOptions;
 pub use self::known_peers::remembered_peers;
 pub(crate) use self::resources::Resources;
 use self::resources::{ReplicaFactory, Stores};
@@ -80,7 +79,7 @@ pub(crate) use self::saved_time::SavedTime;
 use self::shard_engines::ShardEngines;
 use crate::client::{Client, ReadinessCheck};
 use crate::clock::{Clock, ClockGuard};
-use crate::config::{NodeConfig, NodeOptions, addresses_of};
+use crate::config::{NodeConfig, addresses_of};
 use crate::control::status::Predecessor;
 use crate::error::StartError;
 use crate::raft::{BulkWindows, Checkpoints, Integrity, Replica};
@@ -97,7 +96,6 @@ use crate::storage::space::DiskWatch;
 use crate::storage::wal::{Wal, WalOptions};
 use crate::transport::rpc::Opcode;
 use crate::transport::{Caller, PeerHello, Reply, Request, Service, TcpTransport, Transport};
-use crate::types::address::Addresses;
 use crate::types::{NodeId, ShardId};
 
 /// A running node. Clones share it.
@@ -110,7 +108,6 @@ struct Inner {
     /// Dropped first, so that its tasks release the stores before the directory is unlocked.
     _threads: EngineThreads,
     config: NodeConfig,
-    founding: FoundingOptions,
     guard: Arc<ClockGuard>,
     bootstrapper: Arc<Bootstrapper>,
     router: Arc<Router>,
@@ -136,7 +133,8 @@ impl Node {
     /// bound listener for the other nodes. Returns once this node's own state is recovered; see
     /// [`Client::readiness`] for the cluster's.
     ///
-    /// Must be called within a tokio runtime, on which the node's tasks will run.
+    /// Must be called within a tokio runtime, on which the node's tasks will run. Dropping the last
+    /// clone of a stopped node joins its engine threads.
     ///
     /// # Errors
     /// See [`StartError`]; nothing was written unless the directory was this node's own.
@@ -145,69 +143,30 @@ impl Node {
         peers: TcpListener,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, StartError> {
-        Self::start_with_addresses(config, Addresses::new(), peers, clock).await
-    }
-
-    /// Like [`Node::start`]. `addresses` replace those in [`NodeConfig::peers`], and may be host
-    /// names, which are resolved for each connection.
-    ///
-    /// # Errors
-    /// As [`Node::start`].
-    pub async fn start_with_addresses(
-        config: NodeConfig,
-        addresses: Addresses,
-        peers: TcpListener,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, StartError> {
-        let options = NodeOptions { addresses, ..NodeOptions::default() };
-        Self::start_with_options(config, options, peers, clock).await
-    }
-
-    /// Like [`Node::start`], with `options`. Dropping the last clone of a stopped node joins its
-    /// engine threads.
-    ///
-    /// # Errors
-    /// As [`Node::start`].
-    pub async fn start_with_options(
-        config: NodeConfig,
-        options: NodeOptions,
-        peers: TcpListener,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, StartError> {
-        let NodeOptions { addresses, advertised, engine_threads, block_cache_bytes, .. } = options;
-        let NodeOptions { zones, confined_homes, tracks_changes, checks_backup, .. } = options;
-        let threads = engine_threads.map(EngineThreads::start).transpose();
+        let threads = config.engine_threads.map(EngineThreads::start).transpose();
         let threads = threads
             .map_err(|error| StartError::Engine(format!("cannot start a thread: {error}")))?
             .unwrap_or_default();
-        let addresses = addresses_of(&config.peers, addresses);
+        let addresses = addresses_of(&config.peers, &config.addresses);
         let instance = random::draw();
         let directory =
             Directory::open(&config.data_dir, &config.cluster, config.id, config.shards, instance)?;
         permissions::restrict(&config.data_dir);
         let options = WalOptions::new(config.data_dir.join("wal"), directory.may_create_log());
         let wal = Wal::open(Arc::new(OsDisk), options)?;
-        let records = Records::open_for_node(&config.data_dir.join("records"), block_cache_bytes)?;
-        records.set_tracks_changes(tracks_changes);
+        let records =
+            Records::open_for_node(&config.data_dir.join("records"), config.block_cache_bytes)?;
+        records.set_tracks_changes(config.tracks_changes);
         let (checkpoints, files, engines) =
             (Checkpoints::default(), Arc::new(OsDisk), threads.engines());
         let resources = Resources { directory, files, wal, records, clock, checkpoints, threads };
-        let founding = FoundingOptions { zones, confined_homes, checks_backup, advertised };
-        Self::start_on(
-            resources,
-            config,
-            addresses.clone(),
-            founding,
-            |config, instance, guard, service| {
-                let transport = TcpTransport::start(
-                    config, &addresses, instance, peers, guard, service, engines,
-                );
-                Ok(Arc::new(
-                    transport
-                        .map_err(|error| StartError::Config(format!("peer listener: {error}")))?,
-                ))
-            },
-        )
+        Self::start_on(resources, config, |config, instance, guard, service| {
+            let transport =
+                TcpTransport::start(config, &addresses, instance, peers, guard, service, engines);
+            Ok(Arc::new(
+                transport.map_err(|error| StartError::Config(format!("peer listener: {error}")))?,
+            ))
+        })
         .await
     }
 
@@ -215,8 +174,6 @@ impl Node {
     pub(crate) async fn start_on(
         resources: Resources,
         config: NodeConfig,
-        addresses: Addresses,
-        founding: FoundingOptions,
         connect: impl FnOnce(
             &NodeConfig,
             [u8; 16],
@@ -229,7 +186,7 @@ impl Node {
         let (integrity, wal) = (Integrity::load(&wal)?, Arc::new(wal));
         let guard = saved_time::resumed_guard(&*files, &config, clock.clone());
         let bootstrapper = Bootstrapper::new(config.id, &config.peers, directory);
-        let service = NodeService::new(&bootstrapper, &integrity, founding.checks_backup);
+        let service = NodeService::new(&bootstrapper, &integrity, config.checks_backup);
         let transport =
             connect(&announced, bootstrapper.instance(), guard.clone(), service.clone())?;
         let starter = ReplicaFactory {
@@ -245,23 +202,23 @@ impl Node {
             engines: ShardEngines::new(&threads.engines()),
         };
         let meta_group = starter.meta_group().await?;
+        let addresses = addresses_of(&config.peers, &config.addresses);
         let router = Arc::new(starter.router(&config, addresses, &meta_group));
         starter.windows.follow(&router.features.active);
-        if founding.checks_backup {
+        if config.checks_backup {
             router.first_look.expect();
         }
         let quotas = starter.begin(&router, bootstrapper.is_first_member(config.id)).await?;
         let failure = watch::Sender::new(None);
         let obstacle = obstacle(config.id, &service, router.clone(), failure.subscribe());
         let client = Client::new(router.clone(), clock, &config.secret, &config.cluster, obstacle);
-        if founding.checks_backup && founding.advertised.is_some() {
+        if config.checks_backup && config.advertised.is_some() {
             // Unlike a list of peers, this node's settings do not show whether it had any.
             client.control().status.set_predecessor(Predecessor::Suspected);
         }
         service.client.get_or_init(|| client.clone());
         let inner = Inner {
             config,
-            founding,
             guard,
             bootstrapper,
             router,

@@ -12,7 +12,7 @@ pub(crate) use self::sign_in::{Authorization, TokenRequest, Tokens};
 use crate::auth::published;
 use crate::auth::tenant::{bearer, bearer_digest, unauthenticated};
 use crate::auth::token::claimed_issuer;
-use crate::config::{AdminSettings, Permission, Policy, Role};
+use crate::config::{AdminIdentity, AdminSettings, Permission, Policy, Role};
 use crate::problem::{Code, Problem};
 
 mod principal;
@@ -23,32 +23,36 @@ mod sign_in;
 /// why the lookup is safe from timing attacks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Admins {
-    by_token: Arc<HashMap<[u8; 32], (AdminSettings, Permission)>>,
+    by_token: Arc<HashMap<[u8; 32], AdminSettings>>,
     provider: Option<Arc<Provider>>,
 }
 
 impl Admins {
     /// The admins of a policy.
     pub(crate) fn new(policy: &Policy) -> Self {
-        let options = &policy.admin_options;
-        let unlimited = policy.admins.iter();
-        let unlimited =
-            unlimited.map(|admin| (admin.clone(), Permission { role: admin.role, tenants: None }));
-        let all = unlimited.chain(options.limited.iter().cloned());
-        let all = all.filter(|(admin, _)| !published::is_rejected(&admin.token_sha256));
-        Self {
-            by_token: Arc::new(all.map(|entry| (entry.0.token_sha256, entry)).collect()),
-            provider: options.sso.as_ref().map(|it| Arc::new(Provider::new(it, &options.groups))),
+        let (mut by_token, mut groups) = (HashMap::new(), Vec::new());
+        for admin in &policy.admins {
+            match &admin.identity {
+                AdminIdentity::Token(digest) if published::is_rejected(digest) => {}
+                AdminIdentity::Token(digest) => drop(by_token.insert(*digest, admin.clone())),
+                AdminIdentity::Group(group) => {
+                    groups.push((group.clone(), admin.permission.clone()))
+                }
+            }
         }
+        let provider = policy.sso.as_ref().map(|sso| Arc::new(Provider::new(sso, &groups)));
+        Self { by_token: Arc::new(by_token), provider }
     }
 
     /// Adds the operator whose token is in this node's data directory. No policy locks it out.
     pub(crate) fn with_local(mut self, digest: Option<[u8; 32]>) -> Self {
         if let Some(token_sha256) = digest {
-            let role = Role::Operator;
-            let admin = AdminSettings { name: "local".to_owned(), token_sha256, role };
-            let entry = (admin, Permission { role, tenants: None });
-            Arc::make_mut(&mut self.by_token).entry(token_sha256).or_insert(entry);
+            let admin = AdminSettings {
+                name: "local".to_owned(),
+                identity: AdminIdentity::Token(token_sha256),
+                permission: Permission { role: Role::Operator, tenants: None },
+            };
+            Arc::make_mut(&mut self.by_token).entry(token_sha256).or_insert(admin);
         }
         self
     }
@@ -92,7 +96,7 @@ impl Admins {
     ) -> bool {
         let principal = match user {
             Some(user) => self.provider.as_ref().and_then(|it| it.principal_of(name, user)),
-            None => self.by_token.values().find(|it| it.0.name == name).map(Principal::of_token),
+            None => self.by_token.values().find(|it| it.name == name).map(Principal::of_token),
         };
         let operator = principal.and_then(|it| it.acting_as(Role::Operator).ok());
         operator.is_some_and(|it| it.may_access(tenant))

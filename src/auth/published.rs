@@ -45,8 +45,7 @@ pub(crate) fn notice(policy: &Policy) -> Option<String> {
         let published = tenant.credentials.iter().filter(|it| is_published(&it.api_key_sha256));
         published.map(|it| format!("API key {:?} of tenant {:?}", it.name, tenant.name))
     });
-    let limited = policy.admin_options.limited.iter().map(|(admin, _)| admin);
-    let admins = policy.admins.iter().chain(limited).filter(|it| is_published(&it.token_sha256));
+    let admins = policy.admins.iter().filter(|it| it.token_sha256().is_some_and(is_published));
     let names = Vec::from_iter(keys.chain(admins.map(|it| format!("admin {:?}", it.name))));
     (!names.is_empty()).then(|| format!("{}: {REJECTION}", names.join(", ")))
 }

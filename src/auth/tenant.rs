@@ -38,7 +38,7 @@ use crate::auth::published;
 use crate::config::policy::reserved::{
     ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, TRUSTED_CREDENTIAL,
 };
-use crate::config::{AuthOptions, Callers, Passthrough, Policy, Rotation, TrustedHeader, is_name};
+use crate::config::{AuthSettings, Callers, Passthrough, Policy, Rotation, is_name};
 use crate::net::listener::Client;
 use crate::problem::{Code, NO_CREDENTIAL, Problem};
 
@@ -73,9 +73,8 @@ struct Registry {
     suspended_keys: HashSet<[u8; 32]>,
     names: HashSet<Arc<str>>,
     tokens: Option<TokenVerifier>,
-    trusted_header: Option<TrustedHeader>,
     forwarder: Option<Forwarder>,
-    options: AuthOptions,
+    auth: AuthSettings,
     /// Whether this process cannot read some of the policy's tenants.
     is_incomplete: bool,
     /// The methods of the former policies.
@@ -117,14 +116,13 @@ pub(crate) enum Use {
 impl Tenants {
     /// Indexes the tenants of a policy and starts watching its JWKS file, if any.
     pub(crate) fn new(policy: &Policy) -> Self {
-        let options = &policy.auth_options;
+        let auth = &policy.auth;
         let mut known = Registry {
-            tokens: policy.auth.jwt.as_ref().map(|jwt| TokenVerifier::new(jwt, &options.jwt)),
-            forwarder: options.forward.as_ref().map(Forwarder::new),
-            options: options.clone(),
+            tokens: policy.auth.jwt.as_ref().map(TokenVerifier::new),
+            forwarder: auth.forward.as_ref().map(Forwarder::new),
+            auth: auth.clone(),
             suspended_keys: policy.former.suspended_keys.clone(),
             is_incomplete: policy.disabled.tenants,
-            trusted_header: policy.auth.trusted_header.clone(),
             ..Registry::default()
         };
         for tenant in &policy.tenants {
@@ -225,7 +223,7 @@ impl Tenants {
         now: Timestamp,
         digest_key: impl Future<Output = Result<[u8; 32], Problem>>,
     ) -> Result<Identity, Problem> {
-        let (headers, options) = (&head.headers, &self.shared.options);
+        let (headers, auth) = (&head.headers, &self.shared.auth);
         if !callers.ignores_credentials {
             let names = Client::names_in(&head.extensions);
             if let Some(caller) = self.verify(headers, names, now, api_key).await? {
@@ -239,7 +237,7 @@ impl Tenants {
                 let identity = Box::pin(forwarder.verify(head, &credentials)).await?;
                 return Ok(Identity { tenant: self.tenant(&identity.tenant)?, ..identity });
             }
-            if let Some(passthrough) = &options.passthrough
+            if let Some(passthrough) = &auth.passthrough
                 && let Some(credentials) = self.delegated(headers, &passthrough.from, callers)
             {
                 self.require_complete()?;
@@ -263,19 +261,17 @@ impl Tenants {
     /// `"rotating"` passthrough, unless users who sign in through a JWT or a proxy have other keys.
     /// A retry after that sign-in would run again.
     fn admitting_anyone(&self, callers: &Callers) -> Option<&Passthrough> {
-        let Registry { options, tokens, trusted_header, .. } = &*self.shared;
-        let rotating =
-            options.passthrough.as_ref().filter(|it| it.rotation == Rotation::Rotating)?;
-        let shares_keys =
-            options.jwt.tenant.as_ref() == Some(&rotating.tenant) && !callers.isolates;
-        (trusted_header.is_none() && (tokens.is_none() || shares_keys)).then_some(rotating)
+        let Registry { auth, tokens, .. } = &*self.shared;
+        let rotating = auth.passthrough.as_ref().filter(|it| it.rotation == Rotation::Rotating)?;
+        let shares_keys = auth.jwt_tenant() == Some(&rotating.tenant) && !callers.isolates;
+        (auth.trusted_header.is_none() && (tokens.is_none() || shares_keys)).then_some(rotating)
     }
 
     /// Whether a request with an unlisted `Authorization` or API key header counts as anonymous. If
     /// oncegate verifies such headers, it may be the retry of a caller with other keys.
     fn leaves_any_header_to_api(&self) -> bool {
-        let Registry { options, tokens, credentials, .. } = &*self.shared;
-        options.rotation() == Some(Rotation::Rotating)
+        let Registry { auth, tokens, credentials, .. } = &*self.shared;
+        auth.rotation() == Some(Rotation::Rotating)
             && tokens.is_none()
             && !credentials.values().any(|credential| credential.gateway)
     }
@@ -291,7 +287,7 @@ impl Tenants {
     /// Removes `Authorization`, and the API key header if it holds a key of the policy.
     pub(crate) fn remove_credentials(&self, headers: &mut HeaderMap) {
         headers.remove(AUTHORIZATION);
-        let name = self.shared.options.api_key_header();
+        let name = self.shared.auth.api_key_header();
         if headers.get_all(name).iter().any(|key| self.api_key(key.as_bytes()).is_some()) {
             headers.remove(name);
         }
@@ -303,7 +299,7 @@ impl Tenants {
         headers: &'a HeaderMap,
         names: &[String],
     ) -> Option<(&'a HeaderName, &'a HeaderValue)> {
-        let name = self.shared.options.trusted_caller.as_ref()?;
+        let name = self.shared.auth.trusted_caller()?;
         self.trusted(headers, names).ok()??;
         Some((name, headers.get(name)?))
     }
@@ -330,7 +326,7 @@ impl Tenants {
     /// The request's API key or token.
     fn secret<'a>(&self, headers: &'a HeaderMap) -> Option<Cow<'a, [u8]>> {
         if !headers.contains_key(AUTHORIZATION) {
-            let key = single_header(headers, self.shared.options.api_key_header())?;
+            let key = single_header(headers, self.shared.auth.api_key_header())?;
             return Some(key.as_bytes().into());
         }
         basic_user(headers).map(Cow::Owned).or_else(|| any_bearer(headers).ok().map(Cow::Borrowed))
@@ -338,7 +334,7 @@ impl Tenants {
 
     /// Refuses a gateway request that no method has recognized.
     fn unlisted_credential(&self, headers: &HeaderMap) -> Problem {
-        if !self.shared.options.delegates() {
+        if !self.shared.auth.delegates() {
             return self.unknown_credential(headers);
         }
         let detail = if self.delegates_long_token(headers) && self.shared.tokens.is_some() {
@@ -353,7 +349,7 @@ impl Tenants {
     /// Explains why no method recognized the request's credential.
     fn unknown_credential(&self, headers: &HeaderMap) -> Problem {
         let in_key_header = !headers.contains_key(AUTHORIZATION)
-            && headers.contains_key(self.shared.options.api_key_header());
+            && headers.contains_key(self.shared.auth.api_key_header());
         match bearer(headers) {
             Err(malformed) if !in_key_header && basic_user(headers).is_none() => malformed,
             _ => unauthenticated("invalid API key"),
@@ -366,13 +362,12 @@ impl Tenants {
         headers: &HeaderMap,
         names: &[String],
     ) -> Result<Option<Credential>, Problem> {
-        let Some(header) = &self.shared.trusted_header else { return Ok(None) };
-        let secrets = &self.shared.options.trusted_secrets.others;
-        let Some(named) = trusted_header::tenant(header, secrets, headers, names)? else {
+        let Some(header) = &self.shared.auth.trusted_header else { return Ok(None) };
+        let Some(named) = trusted_header::tenant(header, headers, names)? else {
             return Ok(None);
         };
         let tenant = self.tenant(&String::from_utf8_lossy(named))?;
-        let credential = match &self.shared.options.trusted_caller {
+        let credential = match &header.caller {
             None => TRUSTED_CREDENTIAL.into(),
             Some(name) => named_caller(headers, name).ok_or_else(|| {
                 unauthenticated("the caller header is missing, repeated or invalid")
@@ -390,7 +385,7 @@ impl Tenants {
     fn own_token<'a>(&self, secret: &'a [u8]) -> Option<(&TokenVerifier, &'a str)> {
         let token = str::from_utf8(secret).ok().filter(|it| it.matches('.').count() == 2)?;
         let tokens = self.shared.tokens.as_ref()?;
-        let has_other_issuers = self.shared.options.delegates() || self.shared.is_former;
+        let has_other_issuers = self.shared.auth.delegates() || self.shared.is_former;
         (!has_other_issuers || tokens.is_issuer_of(token)).then_some((tokens, token))
     }
 
@@ -422,7 +417,7 @@ impl Tenants {
         if !is_name(name) {
             return Err(unauthenticated("the tenant name is empty, too long or not ASCII"));
         }
-        if self.shared.options.rejects_unlisted && !is_fixed(&self.shared.options, name) {
+        if self.shared.auth.rejects_unlisted && !is_fixed(&self.shared.auth, name) {
             return Err(unauthenticated("unknown tenant"));
         }
         Ok(name.into())

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster::{Addresses, Remote, RemoteConfig, SystemClock, remembered_peers};
 
 use super::{CliError, peer_tls};
-use crate::config::{ClusterSettings, Process, ProcessOptions};
+use crate::config::Process;
 
 /// How long the configured peers are tried alone.
 const CONFIGURED_TIMEOUT: Duration = Duration::from_secs(3);
@@ -18,48 +18,37 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts connecting to the nodes.
-pub(super) fn connect(process: Process, options: &ProcessOptions) -> Result<Remote, CliError> {
-    let config = remote_config(process, options)?;
-    Ok(Remote::start_with_addresses(config, options.network.peers.clone(), Arc::new(SystemClock)))
+pub(super) fn connect(process: &Process) -> Result<Remote, CliError> {
+    Ok(Remote::start(remote_config(process)?, Arc::new(SystemClock)))
 }
 
-fn remote_config(process: Process, options: &ProcessOptions) -> Result<RemoteConfig, CliError> {
-    let tls = peer_tls(&process, false, options)?;
-    let ClusterSettings { name, peers, shards, secret, .. } = process.cluster;
-    Ok(RemoteConfig { cluster: name, peers, shards, secret, tls })
+fn remote_config(process: &Process) -> Result<RemoteConfig, CliError> {
+    Ok(process.cluster.remote_config(peer_tls(process, false)?))
 }
 
 /// Connects to the nodes and waits for the cluster metadata. If no configured peer responds, tries
 /// the members that the process file's node last knew.
-pub(super) async fn reach(process: Process, options: &ProcessOptions) -> Result<Remote, CliError> {
+pub(super) async fn reach(process: &Process) -> Result<Remote, CliError> {
     let remembered = process.node.as_ref().map(|node| remembered_peers(&node.data_dir));
-    discover(process, options, remembered.unwrap_or_default()).await
+    discover(process, remembered.unwrap_or_default()).await
 }
 
 /// Like [`reach`], for a new cluster: the data directory may still remember its predecessor.
-pub(super) async fn reach_new(
-    process: Process,
-    options: &ProcessOptions,
-) -> Result<Remote, CliError> {
-    discover(process, options, Addresses::new()).await
+pub(super) async fn reach_new(process: &Process) -> Result<Remote, CliError> {
+    discover(process, Addresses::new()).await
 }
 
-async fn discover(
-    process: Process,
-    options: &ProcessOptions,
-    remembered: Addresses,
-) -> Result<Remote, CliError> {
-    let config = remote_config(process, options)?;
-    let start =
-        |addresses| Remote::start_with_addresses(config.clone(), addresses, Arc::new(SystemClock));
-    let mut remote = start(options.network.peers.clone());
+async fn discover(process: &Process, remembered: Addresses) -> Result<Remote, CliError> {
+    let mut config = remote_config(process)?;
+    let mut remote = Remote::start(config.clone(), Arc::new(SystemClock));
     if !remembered.is_empty()
         && !has_metadata_within(&remote, CONFIGURED_TIMEOUT).await
         && !sees_leader(&remote)
     {
         eprintln!("warning: no node in \"peers\" responds; trying the last known members");
         remote.stop().await;
-        remote = start(options.network.peers.clone().into_iter().chain(remembered).collect());
+        config.addresses.extend(remembered);
+        remote = Remote::start(config, Arc::new(SystemClock));
     }
     let mut waited = 0;
     for timeout in [DISCOVERY_TIMEOUT, DOWNLOAD_TIMEOUT] {

@@ -96,7 +96,7 @@ struct Hook<'a> {
 
 pub(super) fn run(args: &ChartHookArgs) -> Result<(), CliError> {
     // Nodes read both files at every start, so an invalid one must never reach them.
-    let (process, options, warnings) = Process::load_with_options(&args.config)?;
+    let (process, warnings) = Process::load(&args.config)?;
     print_warnings(&warnings);
     let read = |file: &Path| read_policy(file).map(|(_, text)| text);
     let policy = args.policy.as_deref().map(read).transpose()?;
@@ -105,9 +105,9 @@ pub(super) fn run(args: &ChartHookArgs) -> Result<(), CliError> {
     let runtime = runtime.map_err(|error| CliError::Message(format!("async runtime: {error}")))?;
     runtime.block_on(async {
         let kubernetes = Kubernetes::in_pod(&release.namespace).map_err(CliError::Message)?;
-        let remote = by_secret::connect(process, &options)?;
+        let remote = by_secret::connect(&process)?;
         let (phase, client, folder) = (args.phase, remote.client(), folder(&args.config));
-        let encryption = Encryption::unloaded(options.encryption.as_ref());
+        let encryption = Encryption::unloaded(process.runtime.encryption.as_ref());
         let hook = Hook { phase, release, kubernetes, client, encryption, policy, folder };
         let result = match phase {
             Phase::Before => Box::pin(hook.before()).await,

@@ -79,14 +79,15 @@ fn check_all(args: &CheckArgs) -> Result<(), CliError> {
     let is_process =
         |file: &&PathBuf| read_file(file).is_ok_and(|it| Kind::of(&it) == Some(Kind::Process));
     let processes = args.files.iter().filter(is_process);
-    let processes: Vec<_> = processes.flat_map(|it| Process::load_with_options(it).ok()).collect();
+    let processes: Vec<_> = processes.filter_map(|it| Some(Process::load(it).ok()?.0)).collect();
     let has_run = |it: &Process| it.node.is_some() && !super::may_form_cluster(it);
-    let cluster = processes.first().map(|it| &it.0).filter(|it| !has_run(it)).map(|it| &it.cluster);
-    let nodes = processes.iter().filter_map(|it| Some((it.0.node.as_ref()?.id, &it.1.reconciler)));
+    let cluster = processes.first().filter(|it| !has_run(it)).map(|it| &it.cluster);
+    let nodes =
+        processes.iter().filter_map(|it| Some((it.node.as_ref()?.id, &it.runtime.reconciler)));
     let nodes: Vec<_> = nodes.collect();
     let diagnostics = args.files.iter().flat_map(|file| check(file, cluster, &nodes));
     let mut diagnostics: Vec<Diagnostic> = diagnostics.collect();
-    if processes.iter().any(|(_, options, _)| !options.encrypts()) {
+    if processes.iter().any(|process| !process.runtime.encrypts()) {
         diagnostics.extend(args.files.iter().filter_map(|file| missing_request_key(file)));
     }
     if !args.openapi.is_empty() {
@@ -133,7 +134,7 @@ fn assumptions(file: &Path) -> Option<Vec<String>> {
 /// Says that a refreshed token runs again, if the policy has this mode. `"stable"` states that
 /// no token is refreshed, so it gets a note instead of a warning.
 fn refreshed_token(policy: &Policy, mode: Rotation, name: &str) -> Option<String> {
-    let auth = &policy.auth_options;
+    let auth = &policy.auth;
     let reads_header = auth.delegated_sources().iter().any(|it| !it.is_cookie());
     (reads_header && auth.rotation() == Some(mode)).then(|| {
         format!(

@@ -8,7 +8,6 @@ pub(super) mod temporary;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -32,7 +31,8 @@ use super::banner::{self, Banner};
 use super::listen::parse_socket_addr;
 use super::{CliError, InitialPolicy, LogArgs, bind, folder, read_policy};
 use crate::config::process::edge::EdgeSettings;
-use crate::config::{FINISH_WITHIN, GatewaySettings, Policy, ProcessOptions, parse_upstream};
+use crate::config::process::upstream::UpstreamSettings;
+use crate::config::{FINISH_WITHIN, GatewaySettings, Policy, RuntimeSettings, parse_upstream};
 use crate::net::shutdown::{self, Stop};
 use crate::net::tls::ClientTls;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, run_until_stopped};
@@ -117,15 +117,8 @@ pub(super) fn run(args: DevArgs) -> Result<(), CliError> {
     if args.log.allows_text_warnings() {
         ledger::mute_log();
     }
-    http_runtime(options().resources.http_threads(ports.nodes.len()))?
+    http_runtime(RuntimeSettings::default().resources.http_threads(ports.nodes.len()))?
         .block_on(serve(args, first, ports, &policy))
-}
-
-/// The nodes share one machine, so each gets a single engine thread.
-fn options() -> ProcessOptions {
-    let mut options = ProcessOptions::default();
-    options.resources.engine_threads = Some(NonZeroUsize::MIN);
-    options
 }
 
 fn context(
@@ -141,7 +134,7 @@ fn context(
         edge,
         memory,
         limits,
-        options: options().into(),
+        runtime: Default::default(),
         encryption: Default::default(),
         last_policy: None,
         client_gate: Default::default(),
@@ -164,9 +157,9 @@ async fn serve(
     let upstream = args.upstream.or_else(|| sample.as_ref().and_then(sample_uri));
     let upstream = upstream.expect("there is an upstream, or the sample API stands in for it");
     let listen = gateway.local_addr().map_err(failed_to("read the gateway's address"))?;
-    let EdgeSettings { gateway: settings, mut options } =
-        settings::apply(&args.set, gateway_settings(listen, &upstream)?, options())?;
-    let memory = MemoryPlan::apply(Some(&settings), &options);
+    let EdgeSettings { gateway: settings, mut runtime } =
+        settings::apply(&args.set, &upstream, gateway_settings(listen, &upstream)?)?;
+    let memory = MemoryPlan::apply(Some(&settings), None, &runtime);
     let limits = ConnectionLimits::for_process(Workload::Dev { nodes: nodes.len() }, &memory)?;
 
     let folder = args.policy.as_deref().map(folder).unwrap_or_default();
@@ -178,9 +171,13 @@ async fn serve(
     shared.encryption = encryption(&args.data_dir, policy.stores_requests())?;
 
     // As under `serve`, a policy without admins still lets its author use the console.
-    let token = policy.admins.is_empty().then(|| admin_token(&args.data_dir)).transpose()?;
-    options.local_admin = token.as_ref().map(|(_, digest)| *digest);
-    shared.options = options.into();
+    let has_token = policy
+        .admins
+        .iter()
+        .any(|it| it.token_sha256().is_some() && it.permission.tenants.is_none());
+    let token = (!has_token).then(|| admin_token(&args.data_dir)).transpose()?;
+    runtime.local_admin = token.as_ref().map(|(_, digest)| *digest);
+    shared.runtime = runtime.into();
     let nodes = start_nodes(plans, &shared)?;
     // From here on, signals trigger a graceful shutdown instead of an immediate exit.
     let mut signals = handle_signals(&stop, settings.finish_within)?;
@@ -333,22 +330,20 @@ fn plans(
     let shards = shard_count(data_dir, ports.len(), &first.homes)?;
     let plan = |(ports, peer): (NodePorts, &Peer)| {
         let config = NodeConfig {
-            cluster: CLUSTER.to_owned(),
-            id: peer.id,
-            data_dir: node_dir(data_dir, peer.id.0),
-            peers: peers.clone(),
-            shards,
-            secret: secret.clone(),
-            tls: None,
             first_policy: Some(first.policy.clone()),
             homes: first.homes.clone(),
+            // The nodes share one machine.
+            engine_threads: Some(NonZeroUsize::MIN),
+            ..NodeConfig::new(
+                CLUSTER.to_owned(),
+                peer.id,
+                node_dir(data_dir, peer.id.0),
+                peers.clone(),
+                shards,
+                secret.clone(),
+            )
         };
-        NodePlan {
-            config,
-            confined_homes: BTreeSet::new(),
-            peers: ports.peers,
-            api: ports.api.into(),
-        }
+        NodePlan { config, peers: ports.peers, api: ports.api.into() }
     };
     Ok(ports.into_iter().zip(&peers).map(plan).collect())
 }
@@ -384,10 +379,12 @@ async fn all_ready(nodes: Vec<Client>) -> Result<(), CliError> {
 
 fn gateway_settings(listen: SocketAddr, upstream: &Uri) -> Result<GatewaySettings, CliError> {
     Ok(GatewaySettings {
-        listen,
+        listen: listen.into(),
         tls: None,
-        upstream_tls: upstream_tls(upstream)?,
-        upstream: upstream.clone(),
+        upstreams: Default::default(),
+        fallback_upstream: UpstreamSettings::single(upstream, upstream_tls(upstream)?.as_ref()),
+        upstream_timeouts: Default::default(),
+        client_timeouts: Default::default(),
         region: REGION.to_owned(),
         answers_from: ResponseSource::Application,
         max_request_body: REQUEST_BODY_MAX,

@@ -12,7 +12,7 @@ use tracing::field::display;
 use super::listen::bind_table;
 use super::{CliError, LogArgs, folder, peer_tls, print_warnings};
 use crate::auth::published;
-use crate::config::{GatewaySettings, Process, ProcessOptions};
+use crate::config::{GatewaySettings, Process, RuntimeSettings};
 use crate::net::shutdown;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, restart, run_gateway};
 use crate::server::memory::MemoryPlan;
@@ -36,7 +36,7 @@ pub(super) struct GatewayArgs {
 pub(super) fn run(args: GatewayArgs) -> Result<(), CliError> {
     ignore_sighup()?;
     published::reject_in_this_process();
-    let (process, options, warnings) = Process::load_with_options(&args.config)?;
+    let (process, warnings) = Process::load(&args.config)?;
     print_warnings(&warnings);
     let file = args.config.display();
     if process.node.is_some() {
@@ -47,27 +47,20 @@ pub(super) fn run(args: GatewayArgs) -> Result<(), CliError> {
     let Some(settings) = process.gateway.clone() else {
         return Err(CliError::Message(format!("{file} has no [gateway]")));
     };
-    let api = bind_table(&options, "api", process.api.listen)?;
+    let api = bind_table("api", &process.api.listen)?;
     let api = BoundPort { listener: api, tls: process.api.tls.clone() };
-    let gateway = bind_table(&options, "gateway", settings.listen)?;
+    let gateway = bind_table("gateway", &settings.listen)?;
     let traces = args.log.install(LogFormat::Json, Level::INFO)?;
-    let memory = MemoryPlan::apply(process.gateway.as_ref(), &options);
-    let tls = peer_tls(&process, false, &options)?;
-    let config = RemoteConfig {
-        cluster: process.cluster.name,
-        peers: process.cluster.peers,
-        shards: process.cluster.shards,
-        secret: process.cluster.secret,
-        tls,
-    };
-    let is_replaced = http_runtime(options.resources.http_threads(0))?.block_on(serve(
+    let memory = MemoryPlan::apply(process.gateway.as_ref(), None, &process.runtime);
+    let config = process.cluster.remote_config(peer_tls(&process, false)?);
+    let is_replaced = http_runtime(process.runtime.resources.http_threads(0))?.block_on(serve(
         config,
         api,
         gateway,
         settings,
         args.config,
         memory,
-        options.into(),
+        process.runtime.into(),
     ))?;
     drop(traces);
     if is_replaced { Err(restart().into()) } else { Ok(()) }
@@ -81,7 +74,7 @@ async fn serve(
     settings: GatewaySettings,
     file: PathBuf,
     memory: MemoryPlan,
-    options: Arc<ProcessOptions>,
+    runtime: Arc<RuntimeSettings>,
 ) -> Result<bool, CliError> {
     let startup = Startup::begin()?;
     let api_addr = api.listener.local_addr().ok().map(display);
@@ -89,19 +82,18 @@ async fn serve(
     let region = settings.region.clone();
     let metrics = telemetry::metrics()?;
     let limits = ConnectionLimits::for_process(Workload::Gateway, &memory)?;
-    let encryption = Encryption::start(options.encryption.as_ref()).map_err(CliError::Message)?;
+    let encryption = Encryption::start(runtime.encryption.as_ref()).map_err(CliError::Message)?;
     let (edge, stop) = shutdown::channel();
     let signals = handle_signals(&stop, settings.finish_within)?;
     let (folder, last_policy) = (folder(&file), Some(LastPolicy::of(&file, &config.cluster)));
-    let remote =
-        Remote::start_with_addresses(config, options.network.peers.clone(), Arc::new(SystemClock));
+    let remote = Remote::start(config, Arc::new(SystemClock));
     let shared = ProcessContext {
         folder,
         metrics,
         edge: stop,
         memory,
         limits,
-        options,
+        runtime,
         encryption,
         last_policy,
         client_gate: Default::default(),

@@ -10,20 +10,17 @@ use socket2::{Domain, Socket, Type};
 use tracing::Level;
 
 use super::{CliError, bind, output};
-use crate::config::ProcessOptions;
 
 /// How long a listener waits for its name to point at this host. Covers common DNS cache times.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Binds the listener of `table` in a process file: to its host name if it has one, or to `addr`.
-pub(super) fn bind_table(
-    options: &ProcessOptions,
-    table: &str,
-    addr: SocketAddr,
-) -> Result<TcpListener, CliError> {
+/// Binds the listener of `table` in a process file. It waits for a host name to resolve.
+pub(super) fn bind_table(table: &str, name: &Address) -> Result<TcpListener, CliError> {
     let what = format!("[{table}] {}", if table == "node" { "peer_listen" } else { "listen" });
-    let Some(name) = options.network.named_listeners.get(table) else { return bind(addr, &what) };
+    if name.host_name().is_none() {
+        return bind(name.socket_or_unspecified(), &what);
+    }
     let (deadline, mut is_first) = (Instant::now() + RESOLVE_TIMEOUT, true);
     loop {
         let error = match local_address(name) {

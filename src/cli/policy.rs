@@ -221,12 +221,12 @@ fn submit(api: &ApiArgs, body: PolicyBody, file: &Path) -> Result<(), CliError> 
 
 /// Applies the policy over the peer protocol.
 fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
-    let (process, options, warnings) = Process::load_with_options(config)?;
+    let (process, warnings) = Process::load(config)?;
     print_warnings(&warnings);
     let text = read_text(&args.file)?;
     policy::refuse_empty(&args.file, &text).map_err(ConfigError::from)?;
     let node = process.node.as_ref().map(|node| node.id);
-    let secrets = options.reconciler.check_secrets(node, &args.file, &text);
+    let secrets = process.runtime.reconciler.check_secrets(node, &args.file, &text);
     let update = PolicyUpdate {
         text,
         folder: folder(config),
@@ -247,8 +247,8 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| CliError::Message(format!("async runtime: {error}")))?;
     let applied = runtime.block_on(async {
-        let remote = by_secret::reach(process, &options).await?;
-        let encryption = Encryption::unloaded(options.encryption.as_ref());
+        let remote = by_secret::reach(&process).await?;
+        let encryption = Encryption::unloaded(process.runtime.encryption.as_ref());
         let store = Store::Cluster(remote.client().clone(), encryption);
         let failed = |error| match error {
             ApplyError::Refused(refused) => {

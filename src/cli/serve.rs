@@ -30,7 +30,7 @@ use super::{
     print_warnings, read_policy, variable,
 };
 use crate::auth::published;
-use crate::config::{GatewaySettings, Process, ProcessOptions};
+use crate::config::{GatewaySettings, Process, RuntimeSettings};
 use crate::net::shutdown;
 use crate::net::tls::ServerFiles;
 use crate::server::client_gate::ClientGate;
@@ -86,7 +86,6 @@ pub(super) struct ServeArgs {
 /// A node's settings and listeners. All ports are bound before its records are touched.
 struct Setup {
     process: Process,
-    options: ProcessOptions,
     first: Option<InitialPolicy>,
     /// The base directory for paths in the policy.
     folder: PathBuf,
@@ -108,7 +107,7 @@ enum Edits {
 impl Setup {
     /// Loads both files and prints warnings.
     fn from_files(config: &Path, args: &ServeArgs) -> Result<Self, CliError> {
-        let (process, options, warnings) = Process::load_with_options(config)?;
+        let (process, warnings) = Process::load(config)?;
         print_warnings(&warnings);
         let regions = || process.cluster.peers.iter().map(|peer| peer.region.as_str());
         let first = |file: &PathBuf| {
@@ -131,9 +130,9 @@ impl Setup {
             data_dir::require_prepared(&node.data_dir, Some(config))
                 .map_err(|error| ownership::explain(error, &node.data_dir))?;
         }
-        let peers = bind_table(&options, "node", node.peer_listen)?;
-        let api = bind_table(&options, "api", process.api.listen)?;
-        let gateway = process.gateway.as_ref().map(|it| bind_table(&options, "gateway", it.listen));
+        let peers = bind_table("node", &node.peer_listen)?;
+        let api = bind_table("api", &process.api.listen)?;
+        let gateway = process.gateway.as_ref().map(|it| bind_table("gateway", &it.listen));
         let (gateway, folder) = (gateway.transpose()?, folder(config));
         // The chart sets this, because its hooks apply the policy.
         let only_founds = switch("first-policy-only")?;
@@ -143,7 +142,7 @@ impl Setup {
             }
             _ => Edits::Never,
         };
-        Ok(Self { process, options, first, folder, peers, api, gateway, edits })
+        Ok(Self { process, first, folder, peers, api, gateway, edits })
     }
 }
 
@@ -172,10 +171,11 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
 }
 
 fn run_node(setup: Setup, startup: Startup, idles_when_removed: bool) -> Result<(), CliError> {
-    let Setup { process, options, first, folder, peers, api, gateway, edits } = setup;
-    backup_key::require(&process, &options)?;
-    let memory = MemoryPlan::apply(process.gateway.as_ref(), &options);
-    let tls = peer_tls(&process, true, &options)?;
+    let Setup { process, first, folder, peers, api, gateway, edits } = setup;
+    backup_key::require(&process)?;
+    let block_cache = process.node.as_ref().and_then(|node| node.block_cache);
+    let memory = MemoryPlan::apply(process.gateway.as_ref(), block_cache, &process.runtime);
+    let tls = peer_tls(&process, true)?;
     let node = process.node.expect("the peers' listener belongs to a node");
     let idle = api.local_addr().ok().filter(|_| idles_when_removed);
     let api = BoundPort { listener: api, tls: process.api.tls.clone() };
@@ -194,18 +194,26 @@ fn run_node(setup: Setup, startup: Startup, idles_when_removed: bool) -> Result<
         tls,
         first_policy,
         homes: homes.unwrap_or_default(),
+        confined_homes,
+        addresses: process.cluster.addresses,
+        zones: process.cluster.zones,
+        advertised: node.advertised,
+        engine_threads: Some(node.engine_threads),
+        block_cache_bytes: block_cache.map(|size| size.as_u64()),
+        tracks_changes: process.runtime.backup.is_some(),
+        checks_backup: process.runtime.backup.is_some(),
     };
     // Unprotected gateway traffic leaves the engines idle, so it may use their cores too.
     let reserved = match gateway {
         Some(_) => 0,
-        None => options.resources.engine_threads().get(),
+        None => node.engine_threads.get(),
     };
-    let result = http_runtime(options.resources.http_threads(reserved))?.block_on(serve(
-        NodePlan { config, confined_homes, peers, api },
+    let result = http_runtime(process.runtime.resources.http_threads(reserved))?.block_on(serve(
+        NodePlan { config, peers, api },
         gateway,
         folder,
         memory,
-        options.into(),
+        process.runtime.into(),
         edits,
         startup,
     ));
@@ -236,7 +244,7 @@ async fn serve(
     gateway: Option<(TcpListener, GatewaySettings)>,
     folder: PathBuf,
     memory: MemoryPlan,
-    options: Arc<ProcessOptions>,
+    runtime: Arc<RuntimeSettings>,
     edits: Edits,
     startup: Startup,
 ) -> Result<(), CliError> {
@@ -251,10 +259,10 @@ async fn serve(
     let region = gateway.as_ref().map(|(_, settings)| settings.region.clone());
     let finish_within = gateway.as_ref().map(|(_, settings)| settings.finish_within);
     let metrics = telemetry::metrics()?;
-    let engine_threads = options.resources.engine_threads().get();
+    let engine_threads = plan.config.engine_threads.map_or(0, |threads| threads.get());
     let workload = Workload::Node { gateway: gateway.is_some(), engine_threads };
     let limits = ConnectionLimits::for_process(workload, &memory)?;
-    let encryption = Encryption::start(options.encryption.as_ref()).map_err(CliError::Message)?;
+    let encryption = Encryption::start(runtime.encryption.as_ref()).map_err(CliError::Message)?;
     let (edge, stop) = shutdown::channel();
     let shared = ProcessContext {
         folder,
@@ -262,7 +270,7 @@ async fn serve(
         edge: stop.clone(),
         memory,
         limits,
-        options,
+        runtime,
         encryption,
         last_policy: None,
         client_gate: policy_file.as_ref().map(PolicyFile::gate).unwrap_or_default(),

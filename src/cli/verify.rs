@@ -195,7 +195,7 @@ async fn verify(
 ) -> Result<(), CliError> {
     let (policy, text) = args.request.load_policy()?;
     let template = Template::new(args, &policy).await?;
-    report.has_expiry = template.settings.expiry.covers_requests();
+    report.has_expiry = template.settings.on_unknown.expires_requests();
     let tls = args.tls.tls(&args.upstream)?;
     let of_variants = args.variants.iter().flat_map(|variant| &variant.typed_names);
     let api = Server {

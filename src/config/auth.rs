@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 
 use http::HeaderName;
 
-use self::options::{AuthOptions, JwtOptions, ProxySecrets};
+use self::settings::{AuthSettings, JwtKeys, JwtSettings, JwtTenant, SharedSecret, TrustedHeader};
 use super::jwks::KeySet;
 use super::operation::callers::tenant_name;
 use super::policy::{Keys, digest_list, only_one};
 use super::syntax::diagnostic::Diagnostics;
 use super::syntax::section::{Located, Section};
-use super::{Field, Operation, operation};
+use super::{OperationSettings, operation};
 
 pub(super) mod checks;
 mod delegated;
-pub(super) mod options;
+pub(super) mod settings;
 pub(super) mod sso;
 
 /// Stands for the tenant in an issuer, as in Microsoft Entra's metadata.
@@ -24,75 +24,8 @@ pub(crate) const TENANT_PLACEHOLDER: &str = "{tenantid}";
 /// Maximum issuer, audience or claim name length in bytes; enough for a long URL.
 const TEXT_MAX: usize = 1024;
 
-/// `[auth]`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AuthSettings {
-    /// JWT authentication, if enabled.
-    pub jwt: Option<JwtSettings>,
-    /// Trusted header authentication, if enabled.
-    pub trusted_header: Option<TrustedHeader>,
-}
-
-/// Settings for validating JSON Web Tokens.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JwtSettings {
-    /// The required `iss` claim.
-    pub issuer: String,
-    /// The value that the `aud` claim must equal or contain. Of a list, the first value.
-    pub audience: String,
-    /// The file of the issuer's public keys, a JWK Set (RFC 7517). Empty with `jwks_url`.
-    pub jwks_file: PathBuf,
-    /// The claim that names the tenant. Empty if the tenant is fixed.
-    pub tenant_claim: String,
-}
-
-/// A tenant header set by a trusted gateway, which authenticates with either a secret or a client
-/// certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TrustedHeader {
-    /// The header that names the tenant.
-    pub name: HeaderName,
-    /// The secret that authenticates the gateway.
-    pub secret: Option<SharedSecret>,
-    /// Accepted client certificate names: lowercase DNS names or URIs.
-    pub client_names: Vec<String>,
-}
-
-/// A secret that a trusted gateway sends with each request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SharedSecret {
-    /// The header that holds it.
-    pub header: HeaderName,
-    /// Its SHA-256; the first, if the policy lists several.
-    pub sha256: [u8; 32],
-}
-
-impl JwtSettings {
-    /// Whether this is the configured issuer, for any tenant.
-    pub(crate) fn is_issuer(&self, issuer: &str) -> bool {
-        match self.issuer.split_once(TENANT_PLACEHOLDER) {
-            Some((prefix, suffix)) => issuer.starts_with(prefix) && issuer.ends_with(suffix),
-            None => issuer == self.issuer,
-        }
-    }
-}
-
-impl TrustedHeader {
-    /// The tenant header and the secret header.
-    fn headers(&self) -> impl Iterator<Item = &HeaderName> {
-        std::iter::once(&self.name).chain(self.secret.iter().map(|secret| &secret.header))
-    }
-}
-
-impl AuthSettings {
-    /// The header fields that only a trusted gateway may set. No upstream sees them.
-    pub fn headers(&self) -> impl Iterator<Item = &HeaderName> {
-        self.trusted_header.iter().flat_map(TrustedHeader::headers)
-    }
-}
-
 /// Reads `[auth]`. `keys` collects secret digests to detect duplicates.
-pub(super) fn read(policy: &Section<'_>, keys: &mut Keys) -> Option<(AuthSettings, AuthOptions)> {
+pub(super) fn read(policy: &Section<'_>, keys: &mut Keys) -> Option<AuthSettings> {
     let auth = optional(policy, "auth", |section| {
         let jwt = optional(section, "jwt", jwt);
         let trusted = optional(section, "trusted_header", |table| trusted(table, keys));
@@ -104,20 +37,15 @@ pub(super) fn read(policy: &Section<'_>, keys: &mut Keys) -> Option<(AuthSetting
         let api_key_header = if_set(section, "api_key_header", header);
         let rejects = section.choice("unlisted_tenants", &[("accept", false), ("reject", true)]);
         section.finish();
-        let (jwt, jwt_options) = jwt?.unzip();
-        let (trusted_header, proxy) = trusted?.unzip();
-        let ProxyOptions { caller, secrets } = proxy.unwrap_or_default();
-        let options = AuthOptions {
-            jwt: jwt_options.unwrap_or_default(),
-            trusted_caller: caller,
-            trusted_secrets: secrets,
+        Some(AuthSettings {
+            jwt: jwt?,
+            trusted_header: trusted?,
             passthrough: passthrough?,
             forward: forward?,
             api_key_header,
             rejects_unlisted: rejects.is_some_and(|rejects| rejects.value),
             skips_long_tokens: false,
-        };
-        Some((AuthSettings { jwt, trusted_header }, options))
+        })
     });
     auth.map(Option::unwrap_or_default)
 }
@@ -127,7 +55,7 @@ pub(super) fn read(policy: &Section<'_>, keys: &mut Keys) -> Option<(AuthSetting
 pub(super) fn check_headers(
     diagnostics: &Diagnostics<'_>,
     auth: &AuthSettings,
-    operations: &[(Range<usize>, &Operation)],
+    operations: &[(Range<usize>, &OperationSettings)],
 ) {
     let Some(trusted) = &auth.trusted_header else { return };
     for (at, operation) in operations {
@@ -135,7 +63,7 @@ pub(super) fn check_headers(
             let message = "a key header cannot also be used by \"trusted_header\" in [auth]";
             diagnostics.error(at, "forbidden-header", message);
         }
-        let scopes = |name: &HeaderName| operation.scope_by.contains(&Field::Header(name.clone()));
+        let scopes = |name: &HeaderName| operation.scopes_by_header(name);
         if trusted.headers().any(scopes) {
             let message = "\"scope_by\" cannot read a header of the \"trusted_header\" in [auth]";
             diagnostics.error(at, "forbidden-header", message);
@@ -185,7 +113,7 @@ pub(super) fn exactly_one(section: &Section<'_>, first: &'static str, second: &'
     }
 }
 
-fn jwt(section: &Section<'_>) -> Option<(JwtSettings, JwtOptions)> {
+fn jwt(section: &Section<'_>) -> Option<JwtSettings> {
     let issuer = text(section, "issuer");
     let audiences = audiences(section);
     exactly_one(section, "tenant_claim", "tenant");
@@ -204,15 +132,16 @@ fn jwt(section: &Section<'_>) -> Option<(JwtSettings, JwtOptions)> {
             format!("\"issuer\" is matched literally, except for one {TENANT_PLACEHOLDER}");
         section.findings.warn(&issuer.at, "issuer-placeholder", message);
     }
-    let audiences = audiences?;
-    let settings = JwtSettings {
+    // Without either setting of a pair, no token is valid.
+    let claim = || JwtTenant::Claim(tenant_claim.map(|claim| claim.value).unwrap_or_default());
+    Some(JwtSettings {
         issuer: issuer.value,
-        audience: audiences.first()?.clone(),
-        jwks_file: jwks_file.unwrap_or_default(),
-        tenant_claim: tenant_claim.map(|claim| claim.value).unwrap_or_default(),
-    };
-    let audience_list = section.is_list("audience").then_some(audiences);
-    Some((settings, JwtOptions { jwks_url, tenant, accepts_id_tokens, audience_list }))
+        audiences: audiences?,
+        has_audience_list: section.is_list("audience"),
+        keys: jwks_url.map_or_else(|| JwtKeys::File(jwks_file.unwrap_or_default()), JwtKeys::Url),
+        tenant: tenant.map_or_else(claim, JwtTenant::Fixed),
+        accepts_id_tokens,
+    })
 }
 
 /// Reads `audience`, which is one string or a list of at least one.
@@ -238,14 +167,7 @@ fn key_file(section: &Section<'_>, file: &Located<String>) -> PathBuf {
     path
 }
 
-/// The settings of `trusted_header` that its public struct does not expose.
-#[derive(Default)]
-struct ProxyOptions {
-    caller: Option<HeaderName>,
-    secrets: ProxySecrets,
-}
-
-fn trusted(section: &Section<'_>, keys: &mut Keys) -> Option<(TrustedHeader, ProxyOptions)> {
+fn trusted(section: &Section<'_>, keys: &mut Keys) -> Option<TrustedHeader> {
     let caller = if_set(section, "caller_header", header);
     let name = header(section, "name");
     let by_certificate = section.has("client_names");
@@ -253,23 +175,21 @@ fn trusted(section: &Section<'_>, keys: &mut Keys) -> Option<(TrustedHeader, Pro
     let by_secret = !by_certificate || section.has("secret_header") || section.has("secret_sha256");
     let secret = by_secret.then(|| shared_secret(section, name.as_ref(), keys));
     section.finish();
-    let (secret, secrets) = match secret {
+    let secret = match secret {
         None => None,
         Some(read) => Some(read?),
-    }
-    .unzip();
+    };
     if secret.as_ref().is_some_and(|secret| caller.as_ref() == Some(&secret.header)) {
         section.wrong_value("caller_header", "must differ from \"secret_header\"");
     }
-    let options = ProxyOptions { caller, secrets: secrets.unwrap_or_default() };
-    Some((TrustedHeader { name: name?, secret, client_names: client_names? }, options))
+    Some(TrustedHeader { name: name?, caller, secret, client_names: client_names? })
 }
 
 fn shared_secret(
     section: &Section<'_>,
     name: Option<&HeaderName>,
     keys: &mut Keys,
-) -> Option<(SharedSecret, ProxySecrets)> {
+) -> Option<SharedSecret> {
     let header = header(section, "secret_header");
     let digests = digest_list(section, "secret_sha256");
     if header.is_some() && name == header.as_ref() {
@@ -279,12 +199,8 @@ fn shared_secret(
         only_one(section, keys, digest, "[auth] \"trusted_header\"".to_owned());
     }
 
-    let digests = Vec::from_iter(digests?.into_iter().map(|digest| digest.value));
-    let (first, others) = digests.split_first()?;
-    let is_list =
-        section.table_itself().get("secret_sha256").is_some_and(|it| it.get_ref().is_array());
-    let secrets = ProxySecrets { others: others.to_vec(), is_list };
-    Some((SharedSecret { header: header?, sha256: *first }, secrets))
+    let sha256 = digests?.into_iter().map(|digest| digest.value).collect();
+    Some(SharedSecret { header: header?, sha256, is_list: section.is_list("secret_sha256") })
 }
 
 /// Reads certificate names, normalized like [`Client::names`](crate::net::listener::Client).

@@ -5,7 +5,6 @@ pub(super) mod body_rules;
 pub(super) mod callers;
 pub(super) mod echo;
 mod effect_rules;
-mod expiry;
 pub(super) mod fingerprint;
 pub(super) mod former_names;
 pub(super) mod lint;
@@ -19,6 +18,7 @@ pub(super) mod settings;
 pub(super) mod spelling_lint;
 pub(super) mod stored;
 pub(super) mod timing;
+pub(super) mod unknown;
 
 use std::ops::RangeInclusive;
 
@@ -26,13 +26,19 @@ use bytesize::ByteSize;
 use http::{HeaderName, StatusCode};
 use protocol::Millis;
 use protocol::lease::LEASE_MIN;
-use protocol::record::{OnUnknown, Retention};
+use protocol::record::Retention;
 
+use self::body_rules::BodyRules;
+use self::echo::EchoHeaders;
 use self::lint::{Budget, Downstream, Draft, UnknownText};
+use self::natural::KeyFields;
 use self::profile::Preset;
 use super::policy::{route_lists, services};
 use super::syntax::section::{Located, Section};
-use super::{Forward, Isolate, KeyScope, Mode, Operation, OperationSettings, Route, Source};
+use super::{
+    Callers, Forward, Isolate, KeyForwarding, KeyScope, Mode, OperationSettings, Profile,
+    Redelivery, ResponseTiming, Route, SettingsDigest, UnknownRule, reconcile,
+};
 
 /// Upper bound on `key_max`, so that record names fit in memory.
 pub(crate) const KEY_MAX: u64 = 1024;
@@ -128,9 +134,9 @@ pub(super) fn listed(section: &mut Section<'_>) -> Option<OperationSettings> {
     }
     let service = services::name(section, "service");
     let aliases = aliases::read(section, route.as_ref());
-    let operation = view(section, services::qualify(service, text.to_owned()), route);
-    let operation = operation.inspect(|it| profile::lint_stripe(section, it));
-    let settings = OperationSettings::read(section, operation.filter(|it| it.route.is_some()));
+    let settings = read(section, services::qualify(service, text.to_owned()), route);
+    let resume = resume::read_options(section);
+    let settings = settings.filter(|it| it.route.is_some()).map(|it| combine(section, it, resume));
     let is_exempt = is_exempt(section);
     section.finish();
     settings.map(|it| OperationSettings {
@@ -155,86 +161,145 @@ fn is_exempt(section: &Section<'_>) -> bool {
 
 /// Reads the settings of every route that the policy does not list, from `[defaults]`.
 pub(super) fn unlisted(section: &Section<'_>) -> Option<OperationSettings> {
-    let operation = view(section, String::new(), None);
-    let operation = operation.inspect(|it| profile::lint_stripe(section, it));
-    let settings = OperationSettings::read(section, operation);
+    let settings = read(section, String::new(), None);
+    let resume = resume::read_options(section);
+    let settings = settings.map(|it| combine(section, it, resume));
     section.finish();
     settings
 }
 
 /// Reads all settings before failing, to report errors together.
-fn view(section: &Section<'_>, name: String, route: Option<Route>) -> Option<Operation> {
+fn read(section: &Section<'_>, name: String, route: Option<Route>) -> Option<OperationSettings> {
+    // These give the others their defaults. Reading goes on without them, or every later setting
+    // would be reported as unknown.
+    let (preset, money) = (profile::preset(section), section.flag("money"));
+    let money = section.effective("money", money, false);
+    let has_defaults = preset.is_some() && money.is_some();
+    let preset = preset.unwrap_or(Profile::Default.preset());
+    let money = money.unwrap_or(Located { value: false, at: section.at.clone(), own: false });
+
+    // Which record a request has.
+    let keys = KeyFields::read(section);
+    let natural = keys.as_ref().is_some_and(|keys| !keys.natural.is_empty());
+    let required = section.effective("required", section.flag("required"), false);
+    let headers = key_headers(section, preset);
+    let (isolate, scope) = (isolate(section), scope(section, preset, natural));
+    let scope_by = scope_by::scope_by(section);
+    let callers = Callers::read(section);
+    let fingerprint = fingerprint::rules(section, headers.as_deref());
+    let ignored = fingerprint::ignored(section);
+
+    // How it runs.
+    let mode = mode(section);
     let forward = forward(section);
-    let preset = profile::preset(section);
-    let money = section.effective("money", section.flag("money"), false);
-    let (preset, money) = (preset?, money?);
-    let natural_key = natural::members(section);
-    let derived_key = forward.as_ref().is_some_and(|forward| forward.derived_key);
-    let natural = natural_key.as_ref().is_some_and(|members| !members.is_empty());
-    let draft = draft(section, preset, &money, natural, derived_key);
+    tenant_header_is_apart(section, forward.as_ref(), headers.as_deref());
+    let derived_key = forward.as_ref().is_some_and(Forward::derives_key);
+    let draft = draft(section, preset, &money, natural, derived_key).filter(|_| has_defaults);
     if let Some(draft) = &draft {
         lint::check(section, draft);
     }
-    let required = section.effective("required", section.flag("required"), false);
-    let headers = key_headers(section, preset);
-    let fingerprint = fingerprint::rules(section, headers.as_deref());
     lint::takeover_of_other_bodies(section, draft.as_ref(), fingerprint.as_ref());
-    let style = profile::style(section, preset);
-    let replay = profile::replay(section, preset, &money);
     let answer_within = answer_within(section);
+    let timing = ResponseTiming::read(section, answer_within, draft.as_ref());
+
+    // What is stored, and what its client gets.
+    let is_webhook = preset.profile == Profile::Webhook;
+    let store = stored::statuses(section, draft.as_ref(), natural, is_webhook);
+    let store_headers = stored::headers(section);
+    let body_rules = BodyRules::read(section);
     let max_snapshot = section.size("max_snapshot", SNAPSHOT_MAX);
     let max_snapshot = section.effective("max_snapshot", max_snapshot, ByteSize::kib(64));
-    tenant_header_is_apart(section, forward.as_ref(), headers.as_deref());
-    let store = stored::statuses(section, draft.as_ref(), natural, preset.webhook);
-    let store_headers = stored::headers(section);
+    let replay = profile::replay(section, preset, &money);
+    let style = profile::style(section, preset);
     let indeterminate_status = indeterminate_status(section);
-    let mode = mode(section);
-    let (isolate, scope) = (isolate(section), scope(section, preset, natural));
-    let scope_by = scope_by::scope_by(section);
-    let draft = draft?;
-    Some(Operation {
+    let stream = section.effective("stream", section.flag("stream"), false);
+    let compress = section.effective("compress", section.flag("compress"), false);
+    let echo = EchoHeaders::read(section);
+    let redelivery = Redelivery::read(section);
+
+    // How its outcome is found later.
+    let approval = section.effective("second_approval", section.flag("second_approval"), false);
+    let references = references::read(section);
+    let listed = references.as_deref().unwrap_or_default();
+    let reconcile = reconcile::read(section, listed);
+    let searched_fields = references::with_parameters(listed, route.as_ref());
+    let names_order = !searched_fields.is_empty() || section.has("natural_key");
+
+    let (draft, headers, forward, keys) = (draft?, headers?, forward?, keys?);
+    // The strict profile would refuse the bare keys that clients send in the fallback header.
+    let has_usual_header = headers == ["idempotency-key"] && !preset.quoted_keys;
+    Some(OperationSettings {
+        on_unknown: UnknownRule::read(section, &draft, forward.key, route.is_some()),
         name,
         route,
         required: required?.value,
         mode: mode?,
-        natural_key: natural_key?,
-        headers: headers?,
+        keys,
+        headers,
+        has_fallback_header: has_usual_header && !section.has("headers"),
         key_max: draft.key_max.as_ref().map_or(draft.downstream_key_max(), |max| max.value),
         lease: draft.lease.value,
         answer_within: answer_within?,
         max_execution: draft.max_execution.value,
-        on_unknown: on_unknown(&draft, is_key_scoped(section)),
         idempotent_downstream: draft.idempotent(),
         retention: draft.retention.value,
         retention_min: draft.retention_min(),
         fingerprint: fingerprint?,
+        ignored,
         store: store?,
         store_headers: store_headers?,
+        body_rules,
         max_snapshot: max_snapshot?.value,
         indeterminate_status: indeterminate_status?,
-        forward: forward?,
+        forward,
         isolate: isolate?,
         scope: scope?,
-        scope_by: scope_by?.into_iter().map(Source::into_field).collect(),
+        scope_by: scope_by?,
+        callers,
         profile: preset.profile,
         quoted_keys: preset.quoted_keys,
         echo_key: preset.echo_key,
         style: style?,
         replay: replay?,
+        money: money.value,
+        second_approval: approval?.value,
+        stream: stream?.value,
+        timing: timing?,
+        compress: compress?.value,
+        echo,
+        redelivery,
+        lacks_references: money.value && !section.has("references") && !names_order,
+        references: references?,
+        searched_fields,
+        reconcile,
+        aliases: Vec::new(),
+        former_names: None,
+        is_exempt: false,
+        service: None,
+        digest: SettingsDigest::UNKNOWN,
     })
 }
 
-fn on_unknown(draft: &Draft, is_key_scoped: bool) -> OnUnknown {
-    match draft.on_unknown.value {
-        // A claim's journal, not its terms, lets a request resume.
-        UnknownText::FailClosed | UnknownText::Resume => OnUnknown::FailClosed,
-        // The released type has no variant for it, so `Expiry` carries the difference.
-        UnknownText::Expire => OnUnknown::FailClosed,
-        UnknownText::Takeover => OnUnknown::Takeover {
-            downstream_retention: draft.downstream_retention(),
-            by_client_key: !draft.derived_key || is_key_scoped,
-        },
+/// Adds `on_unknown = "resume"`, which depends on the other settings, and checks how they combine.
+fn combine(
+    section: &Section<'_>,
+    mut settings: OperationSettings,
+    options: resume::Options,
+) -> OperationSettings {
+    if let Some(resume) = resume::read(section, &settings, options) {
+        settings.on_unknown = UnknownRule::Resume(resume);
     }
+    if settings.lacks_journal() {
+        settings.reconcile = None;
+    }
+
+    profile::lint_stripe(section, &settings);
+    profile::lint_graphql(section, &settings.keys.client);
+    profile::lint_json_rpc(section, &settings.keys.client);
+    profile::lint_resource_id(section, &settings.keys);
+    natural::lint_form_redirect(section, &settings);
+    lint::several_key_headers(section, &settings);
+    settings
 }
 
 fn isolate(section: &Section<'_>) -> Option<Isolate> {
@@ -427,12 +492,16 @@ fn mode(section: &Section<'_>) -> Option<Mode> {
 }
 
 fn forward(section: &Section<'_>) -> Option<Forward> {
-    let default = Forward { derived_key: false, tenant_header: None, authorization: true };
+    let default = Forward { key: KeyForwarding::Raw, tenant_header: None, authorization: true };
     let Some(table) = section.table("forward") else {
         return (!section.has("forward")).then_some(default);
     };
-    let derived = table.choice("key", &[("raw", false), ("derived", true), ("scoped", true)]);
-    let derived = table.effective("key", derived, false);
+    let keys = [
+        ("raw", KeyForwarding::Raw),
+        ("derived", KeyForwarding::Derived),
+        ("scoped", KeyForwarding::Scoped),
+    ];
+    let key = table.effective("key", table.choice("key", &keys), default.key);
     let kept = table.choice("authorization", &[("keep", true), ("remove", false)]);
     let kept = table.effective("authorization", kept, true);
     let tenant_header = table.text("tenant_header").map(|text| {
@@ -445,14 +514,10 @@ fn forward(section: &Section<'_>) -> Option<Forward> {
     });
     table.finish();
     Some(Forward {
-        derived_key: derived?.value,
+        key: key?.value,
         tenant_header: tenant_header.flatten(),
         authorization: kept?.value,
     })
-}
-
-fn is_key_scoped(section: &Section<'_>) -> bool {
-    section.table("forward").is_some_and(|table| table.is_text("key", "scoped"))
 }
 
 /// Whether a header is not reserved.

@@ -17,7 +17,7 @@ pub(crate) mod services;
 pub(super) mod settings_digest;
 pub(super) mod tenant_blocks;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::num::NonZeroU32;
 use std::ops::Range;
 use std::path::Path;
@@ -30,7 +30,6 @@ use self::active::Disabled;
 use self::reserved::is_reserved;
 use self::services::Services;
 use self::settings_digest::SettingsDigest;
-use super::OperationSettings;
 use super::encryption::EncryptionPolicy;
 use super::operation::{former_names, lint};
 use super::syntax::diagnostic::{ConfigError, Diagnostic, Diagnostics, Validation};
@@ -38,7 +37,7 @@ use super::syntax::file::document;
 use super::syntax::limits;
 use super::syntax::section::{Located, Section};
 use super::{
-    AuthSettings, CredentialSettings, HomeSettings, Operation, Policy, Protect, RateLimit,
+    AuthSettings, CredentialSettings, HomeSettings, OperationSettings, Policy, Protect, RateLimit,
     TenantBlocks, TenantSettings, auth, operation,
 };
 
@@ -91,9 +90,7 @@ impl Policy {
 
     /// Looks up a tenant by name.
     pub(crate) fn tenant(&self, name: &str) -> Option<&TenantSettings> {
-        let indexed = self.tenant_index.get(name).and_then(|index| self.tenants.get(*index));
-        // `tenants` is public, so it may have changed since it was indexed.
-        indexed.into_iter().chain(&self.tenants).find(|tenant| tenant.name == name)
+        self.tenants.get(*self.tenant_index.get(name)?)
     }
 }
 
@@ -123,16 +120,15 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
     let protect =
         section.choice("protect", &[("keyed", Protect::Keyed), ("listed", Protect::Listed)]);
     let protect = section.effective("protect", protect, Protect::Keyed);
-    let mut confined_homes = BTreeSet::new();
-    let homes = homes::read(section, &mut confined_homes);
+    let homes = homes::read(section);
     let encryption = EncryptionPolicy::read(section);
     let (cors, audit_retention) = (cors::read(section), audit::retention(section));
     let limited = rate_limit(section);
     let mut keys = HashMap::new();
     let auth = auth::read(section, &mut keys);
     let tenants = all_tenants(section, tenant_blocks, &mut keys, homes.as_deref());
-    let admins = admins::read(section, &mut keys, auth.as_ref());
-    let (auth, auth_options) = auth.unzip();
+    let sso = auth::sso::read(section, auth.as_ref());
+    let admins = admins::read(section, &mut keys);
     let empty = DeTable::new();
     let services = Services::read(section);
     let (unlisted, operations) = operations(section, &empty, auth.as_ref(), &services);
@@ -141,8 +137,8 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
     let at_home = tenants.iter().filter_map(|it| Some((it.name.clone(), it.home.clone()?)));
     let forwarded =
         operations.iter().chain([&unlisted]).filter_map(|it| it.forward.tenant_header.clone());
-    let (auth_options, (admins, admin_options)) = (auth_options?, admins?);
-    let tenant_headers: HashSet<_> = forwarded.chain(auth_options.trusted_caller.clone()).collect();
+    let (auth, sso) = (auth?, sso?);
+    let tenant_headers: HashSet<_> = forwarded.chain(auth.trusted_caller().cloned()).collect();
     let by_name =
         operations.iter().enumerate().map(|(index, it)| (it.name.clone(), index)).collect();
     let by_former_name = operations.iter().enumerate().flat_map(|(index, operation)| {
@@ -152,16 +148,14 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
         protect: protect?.value,
         rate_limit: limited?,
         cors: cors?,
-        auth: auth?,
-        auth_options,
+        auth,
         homes: homes?,
-        confined_homes,
         at_home: at_home.collect(),
         tenant_index: tenants.iter().map(|it| it.name.clone()).zip(0..).collect(),
         disabled: Disabled::default(),
         tenants,
         admins,
-        admin_options,
+        sso,
         services,
         naming: 0,
         former: Default::default(),
@@ -173,7 +167,6 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
         by_name,
         by_former_name: by_former_name.collect(),
         routes: routes::Routes::new(&operations, &unlisted),
-        views: operations.iter().map(|it| it.view.clone()).collect(),
         operations: operations.into_iter().map(Into::into).collect(),
         unlisted: unlisted.into(),
         tenant_headers: tenant_headers.into_iter().collect(),
@@ -219,7 +212,7 @@ fn operations(
     };
     let unlisted = unlisted.map(|settings| with_digest(settings, empty));
     if let (Some(auth), Some(unlisted)) = (auth, &unlisted) {
-        auth::check_headers(section.findings, auth, &[(section.place("defaults"), &unlisted.view)]);
+        auth::check_headers(section.findings, auth, &[(section.place("defaults"), unlisted)]);
     }
     let Some(tables) = section.tables("operation", "[[operation]]", defaults_table) else {
         return (unlisted, (!section.has("operation")).then(Vec::new));
@@ -233,15 +226,15 @@ fn operations(
         })
         .collect();
     former_names::assign(section, services, &declared, &mut read);
-    let whole: Vec<(Range<usize>, &Operation)> =
-        read.iter().filter_map(|(at, it)| it.as_ref().map(|it| (at.clone(), &it.view))).collect();
+    let whole: Vec<(Range<usize>, &OperationSettings)> =
+        read.iter().filter_map(|(at, it)| it.as_ref().map(|it| (at.clone(), it))).collect();
     services.check(section, &read);
     operation::aliases::check(section, services, &read);
     operation::spelling_lint::check(section, services, &read);
     for service in services.names().into_iter().map(Some).chain([None]) {
         let own = whole.iter().filter(|(_, it)| services.split(&it.name).0 == service);
         let own: Vec<_> = own.cloned().collect();
-        lint::between(section.findings, &own, unlisted.as_deref());
+        lint::between(section.findings, &own, unlisted.as_ref());
     }
     if let Some(auth) = auth {
         auth::check_headers(section.findings, auth, &whole);

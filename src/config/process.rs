@@ -4,9 +4,9 @@ pub(super) mod address;
 pub(crate) mod edge;
 pub(super) mod environment;
 pub(super) mod network;
-pub(super) mod options;
 pub(crate) mod regions;
 pub(super) mod resources;
+pub(super) mod runtime;
 mod secret;
 pub(super) mod tls;
 pub(crate) mod upstream;
@@ -20,21 +20,22 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use bytesize::ByteSize;
+use cluster::meta::Zones;
 use cluster::placement::SLOTS;
-use cluster::{Address, NodeId, Peer};
+use cluster::{Address, Addresses, NodeId, Peer, PeerTls, RemoteConfig};
 use protocol::Millis;
 use protocol::policy::ResponseSource;
 
-use self::address::{distinct, host_and_port, listen_addr, unreachable_address};
-use self::resources::ResourceSettings;
-use self::upstream::GatewayOptions;
+use self::address::{distinct, host_and_port, unreachable_address};
+use self::upstream::UpstreamSettings;
 use super::operation::lint;
 use super::syntax::diagnostic::{ConfigError, Diagnostic, Diagnostics};
 use super::syntax::file::document;
 use super::syntax::limits::{NODE_IDS, invalid_region, invalid_zone, read_file};
 use super::syntax::section::{Located, Section};
-use super::{ApiSettings, ClusterSettings, GatewaySettings, NodeSettings, Process, ProcessOptions};
-use crate::admission::BodyMemory;
+use super::{
+    ApiSettings, ClusterSettings, GatewaySettings, NodeSettings, Process, RuntimeSettings,
+};
 use crate::net::tls::ServerFiles;
 
 /// The shard count of a file that names none. Existing clusters depend on it.
@@ -66,20 +67,12 @@ const WORLD_READABLE: u32 = 0o004;
 
 impl Process {
     /// Loads a process file and its secret, and returns any warnings. Paths are relative to the
-    /// file, and environment variables are expanded. Host names are not resolved: the IP address
-    /// of such a peer is unspecified, and that of such a listener is the loopback address.
+    /// file, and environment variables are expanded. Host names are not resolved.
     ///
     /// # Errors
     ///
     /// If the file is unreadable or invalid.
     pub fn load(file: &Path) -> Result<(Self, Vec<Diagnostic>), ConfigError> {
-        Self::load_with_options(file).map(|(process, _, warnings)| (process, warnings))
-    }
-
-    /// Like [`Self::load`], with the settings that `Process` does not expose.
-    pub(crate) fn load_with_options(
-        file: &Path,
-    ) -> Result<(Self, ProcessOptions, Vec<Diagnostic>), ConfigError> {
         Self::load_and(file, |_| {})
     }
 
@@ -89,10 +82,10 @@ impl Process {
             network::audit(root);
             regions::audit(root);
         };
-        let (process, options, mut findings) = Self::load_and(file, audit)?;
+        let (process, mut findings) = Self::load_and(file, audit)?;
 
         // Only this check fails. At a start, the clock may be wrong, and nothing better is at hand.
-        let flaws = process.certificate_flaws(&options);
+        let flaws = process.certificate_flaws();
         if flaws.is_empty() {
             return Ok(findings);
         }
@@ -104,7 +97,7 @@ impl Process {
     fn load_and(
         file: &Path,
         audit: fn(&Section<'_>),
-    ) -> Result<(Self, ProcessOptions, Vec<Diagnostic>), ConfigError> {
+    ) -> Result<(Self, Vec<Diagnostic>), ConfigError> {
         let text = read_file(file)?;
         let diagnostics = Diagnostics::new(file, &text).of_kind(super::Kind::Process);
         let process = document(&diagnostics, &text).and_then(|(mut table, at)| {
@@ -112,29 +105,28 @@ impl Process {
             let section = Section::new(&diagnostics, "the file", at, &table, None);
             audit(&section);
             super::certificates::warn_of_expiry(&section);
-            read_with_options(&section)
+            read(&section)
         });
-        let ((process, options), warnings) = diagnostics.conclude(process)?;
-        Ok((process, options, warnings))
+        diagnostics.conclude(process)
+    }
+}
+
+impl ClusterSettings {
+    /// How a process without replicas reaches this cluster.
+    pub fn remote_config(&self, tls: Option<PeerTls>) -> RemoteConfig {
+        RemoteConfig {
+            cluster: self.name.clone(),
+            peers: self.peers.clone(),
+            addresses: self.addresses.clone(),
+            shards: self.shards,
+            secret: self.secret.clone(),
+            tls,
+        }
     }
 }
 
 /// Reads the root table.
-pub(super) fn read_with_options(section: &Section<'_>) -> Option<(Process, ProcessOptions)> {
-    let options = ProcessOptions::read(section);
-    let (mut gateway, mut resources) = Default::default();
-    read(section, &mut gateway, &mut resources).zip(options.map(|it| ProcessOptions {
-        gateway,
-        resources,
-        ..it
-    }))
-}
-
-fn read(
-    section: &Section<'_>,
-    options: &mut GatewayOptions,
-    resources: &mut ResourceSettings,
-) -> Option<Process> {
+pub(super) fn read(section: &Section<'_>) -> Option<Process> {
     let cluster = section.require("cluster", section.table("cluster"));
     let cluster = cluster.and_then(|table| cluster_settings(&table));
     if !section.has("node") && !section.has("gateway") {
@@ -142,9 +134,7 @@ fn read(
         section.findings.error_of_file("nothing-to-run", message);
     }
     let peer_tls = tls::of_peers(section);
-    resources.read_http(section);
-    let node = section.table("node").inspect(|table| resources.read_node(table));
-    let node = node.map(|table| node_settings(&table, cluster.as_ref()));
+    let node = section.table("node").map(|table| node_settings(&table, cluster.as_ref()));
     let api = match section.table("api") {
         Some(table) => api_settings(&table),
         None => (!section.has("api")).then(|| default_api(section)),
@@ -156,10 +146,9 @@ fn read(
         }
         _ => String::new(),
     };
-    let gateway = section.table("gateway").map(|table| gateway_settings(&table, region, options));
+    let gateway = section.table("gateway").map(|table| gateway_settings(&table, region));
     let largest = gateway.iter().flatten().map(|gateway| gateway.settings.max_request_body).max();
-    resources.read_memory(section, largest);
-    let body_memory = resources.body_memory.unwrap_or(BodyMemory::DEFAULT);
+    let runtime = RuntimeSettings::read(section, largest);
     section.finish();
     let listeners = [
         node.as_ref().and_then(|node| node.as_ref()).map(|node| &node.listen),
@@ -176,10 +165,10 @@ fn read(
     Some(Process {
         cluster: cluster?,
         node: node.map(|node| node.settings),
-        api: ApiSettings { listen: listen_addr(&listen.value), tls },
+        api: ApiSettings { listen: listen.value, tls },
         gateway: gateway.map(|gateway| gateway.settings),
         peer_tls: peer_tls?,
-        body_memory,
+        runtime: runtime?,
     })
 }
 
@@ -201,11 +190,14 @@ fn cluster_settings(section: &Section<'_>) -> Option<ClusterSettings> {
     if unread {
         return None;
     }
+    let (peers, addresses, zones) = peers?;
     Some(ClusterSettings {
         name: name?.value.to_owned(),
         shards: shards?.value as u16,
         secret: secret?,
-        peers: peers?,
+        peers,
+        addresses,
+        zones,
         policy: policy.map(|path| beside(section.findings.file(), path.value)),
     })
 }
@@ -219,10 +211,14 @@ pub(super) fn warn_if_readable(diagnostics: &Diagnostics<'_>, at: &Range<usize>,
     }
 }
 
-fn peers_settings(section: &Section<'_>, tables: &[Section<'_>]) -> Option<Vec<Peer>> {
+fn peers_settings(
+    section: &Section<'_>,
+    tables: &[Section<'_>],
+) -> Option<(Vec<Peer>, Addresses, Zones)> {
     let mut ids = HashMap::new();
     let mut addrs = HashMap::new();
     let mut peers = Vec::with_capacity(tables.len());
+    let (mut addresses, mut zones) = (Addresses::new(), Zones::new());
     for table in tables {
         let id = table.require("id", table.number("id", NODE_IDS));
         let addr = table.require("addr", host_and_port(table, "addr"));
@@ -230,7 +226,8 @@ fn peers_settings(section: &Section<'_>, tables: &[Section<'_>]) -> Option<Vec<P
         if let Some(rule) = region.as_ref().and_then(|region| invalid_region(region.value)) {
             table.wrong_value("region", &rule);
         }
-        if let Some(rule) = table.text("zone").and_then(|zone| invalid_zone(zone.value)) {
+        let zone = table.text("zone");
+        if let Some(rule) = zone.as_ref().and_then(|zone| invalid_zone(zone.value)) {
             table.wrong_value("zone", &rule);
         }
         table.finish();
@@ -251,6 +248,10 @@ fn peers_settings(section: &Section<'_>, tables: &[Section<'_>]) -> Option<Vec<P
         {
             table.wrong_value("addr", wrong);
         }
+        if let (Some(id), Some(addr)) = (&id, &addr) {
+            addresses.insert(NodeId(id.value), addr.value.clone());
+            zones.extend(zone.map(|zone| (NodeId(id.value), zone.value.to_owned())));
+        }
         peers.push(id.zip(addr).zip(region).map(|((id, addr), region)| Peer {
             id: NodeId(id.value),
             addr: addr.value.socket_or_unspecified(),
@@ -261,7 +262,7 @@ fn peers_settings(section: &Section<'_>, tables: &[Section<'_>]) -> Option<Vec<P
         section.wrong_value("peers", "must be one, three or five: an even number adds no safety");
         return None;
     }
-    peers.into_iter().collect()
+    Some((peers.into_iter().collect::<Option<_>>()?, addresses, zones))
 }
 
 /// Node settings and the source span of the listen address.
@@ -274,6 +275,8 @@ fn node_settings(section: &Section<'_>, cluster: Option<&ClusterSettings>) -> Op
     let id = node_id(section);
     let data_dir = section.require("data_dir", section.text("data_dir"));
     let listen = section.require("peer_listen", host_and_port(section, "peer_listen"));
+    let engine_threads = resources::engine_threads(section);
+    let block_cache = resources::block_cache(section);
     section.finish();
     if let (Some(id), Some(cluster)) = (&id, cluster)
         && !cluster.peers.iter().any(|peer| peer.id.0 == id.value)
@@ -290,7 +293,10 @@ fn node_settings(section: &Section<'_>, cluster: Option<&ClusterSettings>) -> Op
         settings: NodeSettings {
             id: NodeId(id?.value),
             data_dir: beside(section.findings.file(), data_dir?.value),
-            peer_listen: listen_addr(&listen.value),
+            peer_listen: listen.value.clone(),
+            advertised: None,
+            engine_threads,
+            block_cache,
         },
         listen,
     })
@@ -343,13 +349,11 @@ struct GatewaySection {
     listen: Located<Address>,
 }
 
-fn gateway_settings(
-    section: &Section<'_>,
-    region: String,
-    options: &mut GatewayOptions,
-) -> Option<GatewaySection> {
+fn gateway_settings(section: &Section<'_>, region: String) -> Option<GatewaySection> {
     let listen = section.require("listen", host_and_port(section, "listen"));
-    *options = GatewayOptions::read(section, listen.as_ref().map(|it| &it.value));
+    let upstreams = upstream::by_service(section, listen.as_ref().map(|it| &it.value));
+    let upstream_timeouts = upstream::upstream_timeouts(section);
+    let client_timeouts = upstream::client_timeouts(section);
     let tls = tls::of_listener(section);
     let own_region = section.text("region");
     let choices = [("application", ResponseSource::Application), ("proxy", ResponseSource::Proxy)];
@@ -360,13 +364,14 @@ fn gateway_settings(
     let finish = section.duration("finish_within", Millis::new(0)..=FINISH_WITHIN_MAX);
     let finish = section.effective("finish_within", finish, FINISH_WITHIN);
     section.finish();
-    let upstream = options.upstreams.values().next()?;
     let listen = listen?;
     Some(GatewaySection {
         settings: GatewaySettings {
-            listen: listen_addr(&listen.value),
-            upstream: upstream.urls.first()?.clone(),
-            upstream_tls: upstream.tls.clone(),
+            listen: listen.value.clone(),
+            upstreams,
+            fallback_upstream: UpstreamSettings::default(),
+            upstream_timeouts,
+            client_timeouts,
             tls: tls?,
             region: own_region.map_or(region, |own| own.value.to_owned()),
             answers_from: answers_from?.value,

@@ -10,9 +10,7 @@ use super::naming::SetNames;
 use super::policy::lookalikes::Lookalikes;
 use super::policy::reserved::{CALLER_PREFIX, ROTATING_CREDENTIAL};
 use super::policy::services;
-use super::{
-    AuthOptions, CallerKind, Isolate, KeyScope, Operation, OperationSettings, Rotation, route,
-};
+use super::{AuthSettings, CallerKind, Isolate, KeyScope, OperationSettings, Rotation, route};
 
 /// Starts the extra sub-account value that names the service of an account-scoped key.
 const SERVICE_MARKER: &str = "\0service:";
@@ -32,8 +30,6 @@ pub(crate) fn sub_account_of(scope: &Scope) -> &[String] {
 #[derive(Clone, Debug)]
 pub struct RouteMatch<'a> {
     /// Its settings.
-    pub operation: &'a Operation,
-    /// All its settings, of which `operation` is the released view. Handlers use these.
     pub(crate) settings: &'a Arc<OperationSettings>,
     /// The name used in record names: method and canonical path for an unlisted route.
     pub name: Cow<'a, str>,
@@ -44,7 +40,7 @@ pub struct RouteMatch<'a> {
     /// Whether the path matches no route as it stands, and is only another spelling of this one.
     pub(crate) is_respelled: bool,
     pub(crate) lookalikes: Lookalikes<'a>,
-    pub(super) auth: &'a AuthOptions,
+    pub(super) auth: &'a AuthSettings,
     /// The service, which is also the prefix of `name`.
     pub(crate) service: Option<&'a str>,
     /// Home names by tenant.
@@ -68,10 +64,10 @@ impl<'a> RouteMatch<'a> {
     }
 
     /// The scope of this operation's keys for a credential of a tenant, and the values of the
-    /// fields that [`Operation::scope_by`] lists.
+    /// fields that [`OperationSettings::scope_by`] lists.
     pub fn scope(&self, tenant: &str, credential: &str, mut sub_account: Vec<String>) -> Scope {
         let credential = self.key_space(credential).map(str::to_owned);
-        if self.operation.scope == KeyScope::Account {
+        if self.settings.scope == KeyScope::Account {
             sub_account.extend(self.service.map(|service| format!("{SERVICE_MARKER}{service}")));
         }
         Scope {
@@ -82,7 +78,7 @@ impl<'a> RouteMatch<'a> {
                 .map(str::to_owned),
             sub_account,
             credential,
-            operation: match self.operation.scope {
+            operation: match self.settings.scope {
                 KeyScope::Route => Some(self.name.clone().into_owned()),
                 KeyScope::Account => None,
             },
@@ -104,7 +100,7 @@ impl<'a> RouteMatch<'a> {
     }
 
     /// The authentication settings of the operation's policy.
-    pub(crate) fn auth(&self) -> &'a AuthOptions {
+    pub(crate) fn auth(&self) -> &'a AuthSettings {
         self.auth
     }
 
@@ -124,7 +120,7 @@ impl<'a> RouteMatch<'a> {
 
     /// The credential part of a caller's record names; `None` for the tenant's shared key space.
     pub(crate) fn key_space<'c>(&self, credential: &'c str) -> Option<&'c str> {
-        let isolates = self.operation.isolate == Isolate::Credential;
+        let isolates = self.settings.isolate == Isolate::Credential;
         match self.caller_kind(credential) {
             CallerKind::Verified | CallerKind::Anonymous => isolates.then_some(credential),
             CallerKind::Named => (!self.settings.callers.shares_keys).then_some(credential),
@@ -162,7 +158,7 @@ impl<'a> RouteMatch<'a> {
 
     /// The operation name to store in the record, if the record name omits it.
     pub fn unnamed_operation(&self) -> Option<String> {
-        match self.operation.scope {
+        match self.settings.scope {
             KeyScope::Route => None,
             KeyScope::Account => Some(self.name.clone().into_owned()),
         }

@@ -79,7 +79,7 @@ impl Trial {
         let section = Section::new(&diagnostics, "", 0..0, root.as_table()?, None);
         match self.kind {
             Kind::Policy => drop(policy::read(&section, &[])),
-            Kind::Process => drop(process::read_with_options(&section)),
+            Kind::Process => drop(process::read(&section)),
         }
         let mut settings = Settings::new();
         for (name, read) in recorder.take() {

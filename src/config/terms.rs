@@ -8,14 +8,14 @@ use bytesize::ByteSize;
 use http::{HeaderName, StatusCode};
 use protocol::key::NATURAL_VALUE_BYTES_MAX;
 use protocol::policy::ResponseSource;
-use protocol::record::{OnUnknown, Retention};
+use protocol::record::Retention;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
 use crate::config::{
-    FALLBACK_KEY_HEADER, Field, GatewaySettings, Isolate, KeyScope, Mode, Operation,
-    OperationSettings, Policy, Protect, Rotation, Source,
+    FALLBACK_KEY_HEADER, Field, GatewaySettings, Isolate, KeyScope, Mode, OperationSettings,
+    Policy, Protect, Rotation, Source, UnknownRule,
 };
 use crate::problem::Code;
 use crate::protocols::effect::exact_rule;
@@ -231,14 +231,13 @@ struct Unknown {
 impl PublishedTerms {
     /// Builds the terms from a policy and, if known, the gateway's limits.
     pub fn of(policy: &Policy, limits: Option<Limits>) -> Self {
-        let keyed = policy.protect == Protect::Keyed && policy.unlisted().mode == Mode::Enforce;
+        let keyed = policy.protect == Protect::Keyed && policy.defaults().mode == Mode::Enforce;
         let operations = || policy.listed();
         let enforced = operations().filter(|operation| operation.is_enforced());
         let unenforced = || operations().filter(|operation| !operation.is_enforced());
         let answers_from = limits.map(|limits| limits.answers_from).unwrap_or_default();
         let of = |operation: &OperationSettings| {
-            let (mut terms, auth) =
-                (OperationTerms::of(operation, answers_from), &policy.auth_options);
+            let (mut terms, auth) = (OperationTerms::of(operation, answers_from), &policy.auth);
             if operation.callers.have_own_keys(auth) {
                 terms.scope.isolate = "credential";
             }
@@ -266,7 +265,7 @@ impl PublishedTerms {
                 unlisted_marker: (!keyed).then_some("Idempotency-Status: ignored"),
             },
             compares_credentials: matches!(
-                policy.auth_options.rotation(),
+                policy.auth.rotation(),
                 Some(Rotation::Rotating | Rotation::Mixed)
             ),
         }
@@ -286,11 +285,12 @@ pub(crate) fn of_operation(operation: &OperationSettings) -> OperationTerms {
 impl OperationTerms {
     fn of(operation: &OperationSettings, answers_from: ResponseSource) -> Self {
         // Destructure exhaustively, so that each new setting forces a decision on publishing it.
-        let Operation {
+        let OperationSettings {
             name,
             route,
             required: _,
-            natural_key: _,
+            keys: _,
+            has_fallback_header: _,
             headers: _,
             key_max: _,
             // Clients observe the lease only through Retry-After.
@@ -318,12 +318,32 @@ impl OperationTerms {
             style,
             replay: _,
             mode: _,
-        } = &operation.view;
+            ignored: _,
+            stream: _,
+            timing: _,
+            body_rules: _,
+            echo: _,
+            redelivery: _,
+            money: _,
+            // Not published.
+            aliases: _,
+            former_names: _,
+            is_exempt: _,
+            service: _,
+            callers: _,
+            compress: _,
+            second_approval: _,
+            references: _,
+            searched_fields: _,
+            lacks_references: _,
+            reconcile: _,
+            digest: _,
+        } = operation;
         Self {
             name: route.is_some().then(|| name.clone()),
             method: route.as_ref().map(|route| route.method().to_string()),
             path: route.as_ref().map(|route| route.path().to_owned()),
-            profile: operation.profile_name(),
+            profile: operation.profile.name(),
             header: Header::of(operation),
             scope: Scope::of(operation),
             replay: Replay::of(operation, answers_from),
@@ -385,9 +405,9 @@ impl OperationTerms {
 
 impl Header {
     fn of(operation: &OperationSettings) -> Self {
-        let Operation { required, natural_key, headers, key_max, quoted_keys, echo_key, .. } =
-            &operation.view;
-        let natural = !natural_key.is_empty();
+        let OperationSettings { required, keys, headers, key_max, quoted_keys, echo_key, .. } =
+            operation;
+        let natural = !keys.natural.is_empty();
         let member = |field: &Source| match field {
             Source::Field(Field::Json(pointer)) => pointer.to_string(),
             field => field.to_string(),
@@ -399,7 +419,7 @@ impl Header {
             fallback: (operation.has_fallback_header && !natural)
                 .then(|| spelled(&FALLBACK_KEY_HEADER)),
             required: *required || natural,
-            key_max_bytes: match natural_key.as_slice() {
+            key_max_bytes: match keys.natural.as_slice() {
                 [] => *key_max,
                 members => members.len() * NATURAL_VALUE_BYTES_MAX,
             },
@@ -411,7 +431,7 @@ impl Header {
 
 impl Scope {
     fn of(operation: &OperationSettings) -> Self {
-        let Operation { isolate, scope, style, .. } = &operation.view;
+        let OperationSettings { isolate, scope, style, .. } = operation;
         let mismatch = |code| Refusal::of(code, style.mismatch_status, operation);
         let (per, other_operation) = match scope {
             KeyScope::Route => ("operation", None),
@@ -431,7 +451,7 @@ impl Scope {
 
 impl Replay {
     fn of(operation: &OperationSettings, answers_from: ResponseSource) -> Self {
-        let Operation { replay, max_snapshot, store_headers, .. } = &operation.view;
+        let OperationSettings { replay, max_snapshot, store_headers, .. } = operation;
         Self {
             mode: replay.name(),
             marker: "Idempotent-Replayed: true",
@@ -452,7 +472,7 @@ impl Replay {
 
 impl Mismatch {
     fn of(operation: &OperationSettings) -> Self {
-        let Operation { fingerprint, style, .. } = &operation.view;
+        let OperationSettings { fingerprint, style, .. } = operation;
         let places = |places: &[_]| places.iter().map(ToString::to_string).collect();
         Self {
             refusal: Refusal::of(Code::KeyReused, style.mismatch_status, operation),
@@ -465,13 +485,13 @@ impl Mismatch {
 
 impl Unknown {
     fn of(operation: &OperationSettings) -> Self {
-        let Operation { on_unknown, indeterminate_status, .. } = &operation.view;
+        let OperationSettings { on_unknown, indeterminate_status, .. } = operation;
         Self {
             on_unknown: match on_unknown {
-                _ if operation.resume.is_some() => "resume",
-                _ if operation.expiry.covers_requests() => "expire",
-                OnUnknown::FailClosed | OnUnknown::Forget => "fail_closed",
-                OnUnknown::Takeover { .. } => "takeover",
+                UnknownRule::FailClosed | UnknownRule::ResumeWithoutJournal => "fail_closed",
+                UnknownRule::Takeover { .. } => "takeover",
+                UnknownRule::Resume(_) => "resume",
+                UnknownRule::Expire { .. } => "expire",
             },
             resume_for_ms: operation.resume_for().map(|it| it.get()),
             refusal: Refusal::of(Code::OutcomeIndeterminate, *indeterminate_status, operation),

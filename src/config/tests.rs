@@ -2,7 +2,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use http::Method;
+use http::{Method, StatusCode};
+use protocol::Millis;
 use tempfile::TempDir;
 
 use super::*;
@@ -110,7 +111,7 @@ fn invalid_toml_is_rejected_with_its_location() {
 fn an_empty_policy_has_the_documented_defaults() {
     let policy = policy("").unwrap();
     let matched = policy.matching(&Method::POST, "/anything");
-    let operation = matched.operation;
+    let operation = matched.settings;
     assert_eq!((&*matched.name, matched.listed), ("POST /anything", false));
     assert_eq!(policy.protect, Protect::Keyed);
     assert_eq!(operation.headers, ["idempotency-key"]);
@@ -118,7 +119,7 @@ fn an_empty_policy_has_the_documented_defaults() {
     assert_eq!(operation.lease, Millis::from_secs(10));
     assert_eq!(operation.answer_within, Millis::from_secs(30));
     assert_eq!(operation.max_execution, Millis::from_secs(60));
-    assert_eq!(operation.on_unknown, OnUnknown::FailClosed);
+    assert_eq!(operation.on_unknown, UnknownRule::FailClosed);
     assert_eq!(operation.retention, Retention::For(Millis::from_secs(86_400)));
     assert_eq!(operation.max_snapshot, ByteSize::kib(64));
     assert_eq!(operation.indeterminate_status, StatusCode::CONFLICT);
@@ -133,11 +134,11 @@ fn defaults_apply_to_every_operation() {
          [[operation]]\nmatch = \"POST /b\"\nlease = \"8s\"\n",
     )
     .unwrap();
-    let lease = |path| policy.matching(&Method::POST, path).operation.lease;
+    let lease = |path| policy.matching(&Method::POST, path).settings.lease;
     assert_eq!(lease("/a"), Millis::from_secs(4));
     assert_eq!(lease("/b"), Millis::from_secs(8));
     assert_eq!(lease("/c"), Millis::from_secs(4));
-    assert!(policy.matching(&Method::POST, "/a").operation.required);
+    assert!(policy.matching(&Method::POST, "/a").settings.required);
 }
 
 #[test]
@@ -190,8 +191,7 @@ fn retention_is_validated() {
 #[test]
 fn money_sets_a_week_and_refuses_less() {
     let week = Retention::For(Millis::from_secs(7 * 86_400));
-    let of =
-        |text: &str| policy(text).unwrap().matching(&Method::POST, "/v1/x").operation.retention;
+    let of = |text: &str| policy(text).unwrap().matching(&Method::POST, "/v1/x").settings.retention;
     assert_eq!(of(&operation("money = true")), week);
     assert_eq!(of(&format!("[defaults]\nretention = \"2d\"\n{}", operation("money = true"))), week);
     assert_refused(&operation("money = true\nretention = \"2d\""), "money-retention");
@@ -226,10 +226,10 @@ fn a_takeover_needs_downstreams_that_remember_the_key_long_enough() {
     assert_refused(&one(seconds), "takeover-never-possible");
     let policy = policy(&one("{ idempotent = true, retention = \"24h\" }")).unwrap();
     let downstream_retention = Millis::from_secs(86_400);
-    let operation = policy.matching(&Method::POST, "/v1/x").operation;
+    let operation = policy.matching(&Method::POST, "/v1/x").settings;
     assert_eq!(
         operation.on_unknown,
-        OnUnknown::Takeover { downstream_retention, by_client_key: true }
+        UnknownRule::Takeover { downstream_retention, by_client_key: true }
     );
 }
 
@@ -244,7 +244,7 @@ fn an_execution_may_take_as_long_as_a_lease_at_least() {
 #[test]
 fn the_smallest_downstream_limits_the_key() {
     let downstream = "downstream = [{ key_max = 64 }, { key_max = 100 }]";
-    let of = |text: &str| policy(text).unwrap().matching(&Method::POST, "/v1/x").operation.key_max;
+    let of = |text: &str| policy(text).unwrap().matching(&Method::POST, "/v1/x").settings.key_max;
     assert_eq!(of(&operation(downstream)), 64);
     assert_eq!(of(&operation(&format!("key_max = 40\n{downstream}"))), 40);
     assert_refused(&operation(&format!("key_max = 65\n{downstream}")), "key-max-above-downstream");
@@ -323,7 +323,10 @@ fn admins_have_a_name_a_token_and_a_role() {
         format!("[[admin]]\nname = \"{name}\"\nrole = \"{role}\"\ntoken_sha256 = \"{digest}\"\n")
     };
     let read = policy(&admin("ops", "operator", DIGEST)).unwrap();
-    assert_eq!((read.admins[0].name.as_str(), read.admins[0].role), ("ops", Role::Operator));
+    assert_eq!(
+        (read.admins[0].name.as_str(), read.admins[0].permission.role),
+        ("ops", Role::Operator)
+    );
     assert!(Role::Viewer < Role::Operator);
     assert_refused(&admin("ops", "root", DIGEST), "wrong-value");
     assert_refused(&admin("ops", "viewer", "00"), "wrong-value");
@@ -351,7 +354,7 @@ fn a_process_file_is_read_with_its_defaults() {
     assert_eq!(gateway.answers_from, ResponseSource::Proxy);
     assert_eq!(gateway.max_request_body, ByteSize::mib(2));
     assert_eq!(gateway.finish_within.as_secs(), 45);
-    assert_eq!(process.body_memory, ByteSize::mib(256));
+    assert_eq!(process.runtime.resources.body_memory, None);
 }
 
 #[test]
@@ -371,7 +374,7 @@ fn a_process_is_a_node_or_a_gateway_or_both() {
 #[test]
 fn the_memory_for_bodies_holds_some_of_the_largest() {
     let bodies = |size: &str| process(&format!("{PROCESS}[memory]\nbodies = \"{size}\"\n"));
-    assert_eq!(bodies("16MiB").unwrap().0.body_memory, ByteSize::mib(16));
+    assert_eq!(bodies("16MiB").unwrap().0.runtime.resources.body_memory, Some(ByteSize::mib(16)));
     assert!(bodies("15MiB").unwrap_err().contains("error[wrong-value]"));
     let large = PROCESS.replace("2MiB", "64MiB") + "[memory]\nbodies = \"255MiB\"\n";
     assert!(process(&large).unwrap_err().contains("must be at least 256"));

@@ -81,7 +81,7 @@ impl Gateway {
             source = source.at(matched.path.as_deref().unwrap_or(head.uri.path()));
         }
         let protection =
-            matched.settings.resume.map_or(Protection::Keyed, |_| Protection::Resumable);
+            matched.settings.resume().map_or(Protection::Keyed, |_| Protection::Resumable);
         self.upstream(matched)
             .for_request(headers)
             .with_source(source, protection)

@@ -81,7 +81,7 @@ async fn restored(mut request: Request<Body>) -> Request<Body> {
 /// The headers exposed to scripts: oncegate's own, and those stored for replay.
 fn exposed(policy: &Policy) -> Vec<HeaderName> {
     let always = STORED_HEADERS.into_iter().map(HeaderName::from_static);
-    let kept = policy.operations().iter().flat_map(|operation| &operation.store_headers).cloned();
+    let kept = policy.listed().flat_map(|operation| &operation.store_headers).cloned();
     let mut names: Vec<_> = MARKERS.into_iter().chain(always).chain(kept).collect();
     names.sort_by(|one, other| one.as_str().cmp(other.as_str()));
     names.dedup();

@@ -331,7 +331,7 @@ impl Finished<'_> {
             }
             None => reported.map(|marker| expected.read(503, Some(marker), None)),
         };
-        if let (Some(_), Some(progress)) = (self.route.settings.resume, &mut self.progress) {
+        if let (Some(_), Some(progress)) = (self.route.settings.resume(), &mut self.progress) {
             ResumingOperation::named(&self.route.settings.name)
                 .observe(store, &self.name, expected, progress);
         }

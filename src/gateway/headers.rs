@@ -167,7 +167,7 @@ pub(super) fn client_case(head: &request::Parts, caller: &Caller<'_>) -> HeaderC
 }
 
 fn has_journals(caller: &Caller<'_>) -> bool {
-    caller.policy.listed().any(|operation| operation.resume.is_some())
+    caller.policy.listed().any(|operation| operation.resume().is_some())
 }
 
 /// Copies `headers` into a map that has room for the gateway's. A clone would have to grow.

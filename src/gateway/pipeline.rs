@@ -74,7 +74,7 @@ impl<'a> Context<'a> {
     }
 
     fn recipient(&self) -> Recipient<'a> {
-        Recipient::new(self.matched.settings.protocol, self.message.call())
+        Recipient::new(self.matched.settings.protocol(), self.message.call())
     }
 }
 
@@ -375,7 +375,7 @@ impl Gateway {
             listens: operation.money,
             timing: matched.settings.timing,
             watch: Watch::new(self.advisor(matched, head).of_caller(&identity.credential)),
-            resumes: matched.settings.resume.map(|_| operation.name.clone()),
+            resumes: matched.settings.resume().map(|_| operation.name.clone()),
             outgoing: UpstreamRequest { target, headers, case, method, key, body },
             store_policy,
             terms: response_options(operation, &self.shared.traffic),
@@ -416,7 +416,7 @@ fn execute(
 ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
     // A client that has part of a response could not get that of a resend.
     let is_live = matched.settings.stream
-        || (matched.settings.protocol.relays_progress() && job.resumes.is_none());
+        || (matched.settings.protocol().relays_progress() && job.resumes.is_none());
     let stream = is_live.then(|| live_stream::attach(&mut job)).transpose()?;
     // An early response is delivered while the execution still holds a copy of it.
     let mut copy = job.store_policy.memory.for_new_work();

@@ -20,7 +20,7 @@ pub(crate) fn key_receipt(
     headers: &HeaderMap,
     operation: &OperationSettings,
 ) -> Option<(HeaderName, HeaderValue)> {
-    if !operation.natural_key.is_empty() {
+    if !operation.keys.natural.is_empty() {
         return brings_key(headers, operation).then_some((STATUS, IGNORED));
     }
     let key = operation.echo_key.then(|| sent_key(headers, operation))?;

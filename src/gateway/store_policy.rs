@@ -17,7 +17,7 @@ use super::headers::response_headers;
 use super::live_stream::StreamWriter;
 use super::upstream::Reply;
 use crate::admission::BodyMemory;
-use crate::config::{Operation, is_stored_header};
+use crate::config::{OperationSettings, is_stored_header};
 use crate::net::rpc::RpcProtocol;
 use crate::protocols::RequestShape;
 use crate::protocols::effect::{EffectRules, ResponseParts, router};
@@ -55,7 +55,11 @@ pub(crate) struct StorePolicy {
 }
 
 impl StorePolicy {
-    pub(crate) fn new(operation: &Operation, rules: EffectRules, memory: BodyMemory) -> Self {
+    pub(crate) fn new(
+        operation: &OperationSettings,
+        rules: EffectRules,
+        memory: BodyMemory,
+    ) -> Self {
         let buffer_wait = match rules.request.finishes_in_body() {
             true => operation.max_execution.to_std(),
             false => BUFFER_WAIT,

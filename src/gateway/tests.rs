@@ -45,7 +45,7 @@ mod tls;
 
 use std::path::Path;
 
-use crate::config::{Operation, Policy};
+use crate::config::{OperationSettings, Policy};
 
 /// The API key of the tenant `acme`, and its SHA-256.
 const API_KEY: &str = "acme-key";
@@ -65,11 +65,7 @@ pub(in crate::gateway) fn policy(operations: &str) -> Policy {
 }
 
 /// An operation with the default settings.
-pub(in crate::gateway) fn operation() -> Operation {
-    settings().view
-}
-
-pub(in crate::gateway) fn settings() -> crate::config::OperationSettings {
+pub(in crate::gateway) fn settings() -> OperationSettings {
     let policy = policy("[[operation]]\nmatch = \"POST /orders\"\nname = \"orders\"\n");
     policy.listed().next().unwrap().clone()
 }

@@ -9,13 +9,13 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::VerifierBuilderError;
 use thiserror::Error;
 
+use self::pem::PemError;
 pub(crate) use client::server_name;
 pub(crate) use client::{ClientTls, Identity};
 pub(crate) use client_cert::{ClientCertFiles, is_certificate_rejection};
 pub(crate) use expiry::InUse;
 pub(crate) use peers::PeerFiles;
 pub(crate) use peers::PeerIdentity;
-use self::pem::PemError;
 pub(crate) use server::{ClientCerts, ServerFiles};
 pub(crate) use server::{HTTP_2, ServerTls, names};
 pub(crate) use socket::Socket;
@@ -33,7 +33,7 @@ pub(crate) mod tests;
 
 /// An error loading certificates or keys.
 #[derive(Debug, Error)]
-pub enum TlsError {
+pub(crate) enum TlsError {
     /// The system trust store has no usable CA certificates.
     #[error("the system trust store has no CA certificates; specify a CA file")]
     NoSystemRoots,

@@ -4,7 +4,7 @@ use http::StatusCode;
 
 /// Whether the upstream may have acted on the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Executed {
+pub(crate) enum Executed {
     /// This attempt was not executed and will not be, and no earlier one is known.
     No,
     /// The request was executed.
@@ -15,7 +15,7 @@ pub enum Executed {
 
 impl Executed {
     /// The value of the `executed` field.
-    pub const fn as_str(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::No => "no",
             Self::Yes => "yes",
@@ -27,7 +27,7 @@ impl Executed {
 /// The kind of error. Variants that differ only in status or retry semantics share a
 /// [name](Self::name).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Code {
+pub(crate) enum Code {
     /// The operation needs a key and the request has none.
     KeyMissing,
     /// The key cannot be parsed.
@@ -149,7 +149,7 @@ const STOP: bool = false;
 
 impl Code {
     /// Every code, in the order in which the documentation lists them.
-    pub const ALL: [Self; 30] = [
+    pub(crate) const ALL: [Self; 30] = [
         Self::KeyMissing,
         Self::KeyMalformed,
         Self::KeyTooLong,
@@ -230,32 +230,32 @@ impl Code {
     }
 
     /// The value of the `code` field.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         self.row().0
     }
 
     /// The default HTTP status.
-    pub fn status(self) -> StatusCode {
+    pub(crate) fn status(self) -> StatusCode {
         StatusCode::from_u16(self.row().1).expect("the table holds statuses of three digits")
     }
 
     /// Whether the request can be retried unchanged.
-    pub const fn retryable(self) -> bool {
+    pub(crate) const fn retryable(self) -> bool {
         self.row().2
     }
 
     /// Whether the upstream may have acted.
-    pub const fn executed(self) -> Executed {
+    pub(crate) const fn executed(self) -> Executed {
         self.row().3
     }
 
     /// A short human-readable summary.
-    pub const fn title(self) -> &'static str {
+    pub(crate) const fn title(self) -> &'static str {
         self.row().4
     }
 
     /// The cause and remedy, as shown on the code's explanation page.
-    pub const fn explanation(self) -> &'static str {
+    pub(crate) const fn explanation(self) -> &'static str {
         match self {
             Self::KeyMissing => "This operation requires an idempotency key.",
             Self::KeyMalformed => NO_KEY,

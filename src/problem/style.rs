@@ -32,7 +32,7 @@ pub(crate) struct Summary {
 
 /// How an operation's problems are rendered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Style {
+pub(crate) struct Style {
     /// The body format.
     pub errors: ErrorBody,
     /// The status for a key reused with a different request or operation: 422 or 400.
@@ -41,7 +41,7 @@ pub struct Style {
 
 /// The format of an error body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ErrorBody {
+pub(crate) enum ErrorBody {
     /// `application/problem+json`, RFC 9457.
     Problem,
     /// Stripe's: `{"error": {"type", "code", "message", …}}`.
@@ -54,11 +54,11 @@ pub enum ErrorBody {
 
 impl Style {
     /// The style for requests that are not associated with an operation.
-    pub const DEFAULT: Self =
+    pub(crate) const DEFAULT: Self =
         Self { errors: ErrorBody::Problem, mismatch_status: StatusCode::UNPROCESSABLE_ENTITY };
 
     /// The status that a problem has in this style.
-    pub fn status(&self, problem: &Problem) -> StatusCode {
+    pub(crate) fn status(&self, problem: &Problem) -> StatusCode {
         match problem.code {
             Code::KeyReused | Code::OperationMismatch => self.mismatch_status,
             _ => problem.status,
@@ -68,7 +68,7 @@ impl Style {
     /// Renders, counts and logs a problem.
     ///
     /// The [`Code`] is attached to the response as an extension.
-    pub fn render(&self, problem: Problem) -> Response<Body> {
+    pub(crate) fn render(&self, problem: Problem) -> Response<Body> {
         let status = self.status(&problem);
         let instance = problem.record();
         let body = body::write(&problem, self.errors, status, &instance);
@@ -94,10 +94,10 @@ impl Style {
 
 impl ErrorBody {
     /// All formats.
-    pub const ALL: [Self; 4] = [Self::Problem, Self::Stripe, Self::Adyen, Self::Paypal];
+    pub(crate) const ALL: [Self; 4] = [Self::Problem, Self::Stripe, Self::Adyen, Self::Paypal];
 
     /// The format's name in a policy file.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Problem => "problem+json",
             Self::Stripe => "stripe",
@@ -107,7 +107,7 @@ impl ErrorBody {
     }
 
     /// Its media type.
-    pub fn media_type(self) -> HeaderValue {
+    pub(crate) fn media_type(self) -> HeaderValue {
         match self {
             Self::Problem => MEDIA_TYPE,
             Self::Stripe | Self::Adyen | Self::Paypal => {

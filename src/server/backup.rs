@@ -7,7 +7,7 @@ use cluster::backup::run_continuously;
 use metrics::gauge;
 use tokio::runtime::Builder;
 
-use crate::config::ProcessOptions;
+use crate::config::RuntimeSettings;
 use crate::net::object_storage::{Location, ObjectStorage, Retries};
 use crate::net::shutdown::Stop;
 use crate::telemetry::metrics::process::BACKUP_UNENCRYPTED;
@@ -20,8 +20,8 @@ const MEMORY_PER_THREAD: u64 = 32 << 20;
 
 /// Backs up until `stop`. Nothing waits for the thread: an interrupted round leaves the previous
 /// backup intact, and a call to a lost mount may never return.
-pub(super) fn start(client: Client, cluster: String, options: &ProcessOptions, stop: Stop) {
-    let is_unencrypted = options.backup.is_some() && !options.encrypts();
+pub(super) fn start(client: Client, cluster: String, settings: &RuntimeSettings, stop: Stop) {
+    let is_unencrypted = settings.backup.is_some() && !settings.encrypts();
     gauge!(BACKUP_UNENCRYPTED).set(u8::from(is_unencrypted));
     if is_unencrypted {
         tracing::warn!(
@@ -30,7 +30,7 @@ pub(super) fn start(client: Client, cluster: String, options: &ProcessOptions, s
         );
     }
 
-    let Some(location) = options.backup.clone() else { return };
+    let Some(location) = settings.backup.clone() else { return };
     let failed = |error: io::Error| tracing::error!(%error, "cannot start the continuous backup");
     let work = move || run(&client, &cluster, location, stop).unwrap_or_else(failed);
     thread::Builder::new().name("backup".to_owned()).spawn(work).map_or_else(failed, drop);

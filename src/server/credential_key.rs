@@ -23,7 +23,7 @@ pub(super) async fn maintain(
             let policy = policies.borrow_and_update().clone();
             if let Some(policy) = policy {
                 let backend = backend.under_policy(&policy);
-                if policy.auth_options.passthrough.is_some() {
+                if policy.auth.passthrough.is_some() {
                     drop(backend.credential_key().await);
                 }
                 backend.reseal_credential_key().await;

@@ -8,7 +8,7 @@ use bytesize::ByteSize;
 use super::cgroup;
 use crate::admission::{BodyMemory, CODE_BYTES, Headroom, Meter, usage};
 use crate::config::process::least_body_memory;
-use crate::config::{GatewaySettings, ProcessOptions};
+use crate::config::{GatewaySettings, RuntimeSettings};
 use crate::net::listener::CONNECTIONS_MAX;
 use crate::net::read_buffers;
 
@@ -33,14 +33,18 @@ pub(crate) struct MemoryPlan {
 
 impl MemoryPlan {
     /// Reads the limit, applies it to the buffers of the whole process, and logs the result.
-    pub(crate) fn apply(gateway: Option<&GatewaySettings>, options: &ProcessOptions) -> Self {
+    pub(crate) fn apply(
+        gateway: Option<&GatewaySettings>,
+        block_cache: Option<ByteSize>,
+        runtime: &RuntimeSettings,
+    ) -> Self {
         let demands = Demands {
-            bodies: options.resources.body_memory,
-            block_cache: options.resources.block_cache,
+            bodies: runtime.resources.body_memory,
+            block_cache,
             max_request_body: gateway.map(|gateway| gateway.max_request_body),
         };
 
-        let limits = [cgroup::memory_limit(), options.resources.memory_limit];
+        let limits = [cgroup::memory_limit(), runtime.resources.memory_limit];
         let plan = match limits.into_iter().flatten().min() {
             Some(limit) => Self::under_limit(limit, &demands),
             None => Self::on_machine(ByteSize::b(cluster::total_memory()), &demands),

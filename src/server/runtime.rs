@@ -1,6 +1,5 @@
 //! Runs nodes and gateways on dedicated threads.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::TcpListener as StdListener;
 use std::os::fd::OwnedFd;
@@ -9,7 +8,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use cluster::{Client, Node, NodeConfig, NodeOptions, Readiness, StartError, SystemClock};
+use cluster::{Client, Node, NodeConfig, Readiness, StartError, SystemClock};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpSocket;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -22,7 +21,7 @@ use super::open_files::ConnectionLimits;
 use super::{ServerError, backup, credential_key, public_health, service_checks, systemd};
 use crate::admission::{ExecutionSlots, usage};
 use crate::auth::tenant::Tenants;
-use crate::config::{GatewaySettings, Policy, ProcessOptions};
+use crate::config::{GatewaySettings, Policy, RuntimeSettings};
 use crate::gateway::{self, Gateway, Upstreams};
 use crate::net::listener;
 use crate::net::listener::{GLOBAL_QUEUE_INTERVAL, PinnedThreads, Port, Routes};
@@ -69,8 +68,6 @@ pub(crate) struct NodeExit {
 /// A node's configuration and listeners, which are bound before anything is written.
 pub(crate) struct NodePlan {
     pub(crate) config: NodeConfig,
-    /// The initial homes with `survive = "zone"`.
-    pub(crate) confined_homes: BTreeSet<String>,
     pub(crate) peers: StdListener,
     pub(crate) api: BoundPort,
 }
@@ -97,7 +94,7 @@ pub(crate) struct ProcessContext {
     pub(crate) edge: Stop,
     pub(crate) memory: MemoryPlan,
     pub(crate) limits: ConnectionLimits,
-    pub(crate) options: Arc<ProcessOptions>,
+    pub(crate) runtime: Arc<RuntimeSettings>,
     pub(crate) encryption: Encryption,
     /// Whether the process's gateway has loaded a policy; `None` if it runs no gateway.
     pub(crate) gateway_serves: Option<watch::Sender<bool>>,
@@ -156,18 +153,16 @@ impl StartingNode {
         let name = format!("node-{}", plan.config.id);
         let cluster = plan.config.cluster.clone();
         let (api, http) = (port(plan.api, shared.limits.api)?, Handle::current());
-        let mut options = node_options(&shared.options);
-        options.confined_homes = plan.confined_homes;
         let life = async move {
             let clock = Arc::new(SystemClock);
-            match Node::start_with_options(plan.config, options, plan.peers, clock).await {
+            match Node::start(plan.config, plan.peers, clock).await {
                 Ok(node) => {
                     let (router, version, policy) = reloading_api(node.client().clone(), &shared);
                     // `StartingNode::wait` receives this.
                     let _ = started_sender.send(Ok((node.client().clone(), version)));
                     let client = node.client().clone();
-                    backup::start(client, cluster.clone(), &shared.options, stop.clone());
-                    if let Some(settings) = shared.options.webhook.clone() {
+                    backup::start(client, cluster.clone(), &shared.runtime, stop.clone());
+                    if let Some(settings) = shared.runtime.webhook.clone() {
                         let client = node.client().clone();
                         tokio::spawn(super::webhook::run(client, cluster, settings, policy));
                     }
@@ -192,18 +187,6 @@ impl StartingNode {
         let (client, api_policy) = started.recv().map_err(|_| defect())??;
         Ok(HostedNode { client, api_policy, stopper, thread, ended })
     }
-}
-
-fn node_options(process: &ProcessOptions) -> NodeOptions {
-    let mut options = NodeOptions::default();
-    options.addresses = process.network.peers.clone();
-    options.advertised.clone_from(&process.advertised);
-    options.engine_threads = Some(process.resources.engine_threads());
-    options.tracks_changes = process.backup.is_some();
-    options.checks_backup = process.backup.is_some();
-    options.zones = process.network.zones.clone();
-    options.block_cache_bytes = process.resources.block_cache.map(|size| size.as_u64());
-    options
 }
 
 impl HostedNode {
@@ -262,19 +245,13 @@ impl HostedGateway {
         let socket =
             socket.map_err(|error| ServerError::Message(format!("cannot listen: {error}")))?;
         let threads = PinnedThreads::start(limits.pinned_threads).map_err(runtime_failed)?;
-        let listener = port(listener, limits.clients)?
-            .proxy(context.options.gateway.client_timeouts)
-            .pin_to(threads);
+        let listener =
+            port(listener, limits.clients)?.proxy(settings.client_timeouts).pin_to(threads);
         let backend = context.backend(client.clone());
         let reloadable = ReloadableRouter::new(gateway::without_policy(&backend));
-        let (options, clock) = (&context.options.gateway, backend.boot_clock());
-        let upstreams = Arc::new(Upstreams::new(
-            &settings,
-            options,
-            limits.upstream,
-            limits.websockets(),
-            clock,
-        ));
+        let clock = backend.boot_clock();
+        let upstreams =
+            Arc::new(Upstreams::new(&settings, limits.upstream, limits.websockets(), clock));
         let checked = Arc::clone(&upstreams);
         let slots = Arc::new(ExecutionSlots::new(limits.executions(&memory)));
         let published = Arc::clone(&slots);
@@ -310,7 +287,7 @@ impl HostedGateway {
         let wait = if has_policy && is_only_node(&client) {
             STARTUP_WAIT
         } else {
-            context.options.startup_wait
+            context.runtime.startup_wait
         };
         let router = public_health::wrap(router, backend.clone(), active.clone(), gate.clone());
         let takes_traffic = {
@@ -391,8 +368,8 @@ fn reloading_api(
     let router = context.client_gate.guard_api(reloadable.routes(backend.meta()));
     let router = request_log::wrap(router, Listener::Api, backend.clone());
     let reconciler =
-        reconciler::spawn(backend.clone(), &context.options.reconciler, context.edge.clone());
-    let mut process = api::ProcessState::new(&context.options);
+        reconciler::spawn(backend.clone(), &context.runtime.reconciler, context.edge.clone());
+    let mut process = api::ProcessState::new(&context.runtime);
     let version = reloadable.version();
     let reload = watch_policy(backend.clone(), folder, move |policy, version| {
         reconciler.configure(&policy);

@@ -159,14 +159,14 @@ impl<'a> ClaimBuilder<'a> {
         let restored_in = store.with_quarantine(|quarantine, _| quarantine.epoch);
         let is_since_restore = |boundary: Option<Fence>| boundary.map(Fence::epoch) >= restored_in;
         if is_since_restore(self.policy.former.long_tokens_at)
-            && self.policy.has_tokens_beside_delegate()
+            && self.policy.auth.has_tokens_beside_delegate()
             && matches!(content, ClaimContent::Request(request) if has_long_token(&request.headers))
         {
             return true;
         }
         if is_since_restore(self.policy.former.merged_at) {
             return *is_respelled
-                || (!listed && path.is_some() && settings.is_key_scoped)
+                || (!listed && path.is_some() && settings.is_key_scoped())
                 || settings.routes().any(was_respelled);
         }
         *is_respelled
@@ -194,7 +194,7 @@ impl<'a> ClaimBuilder<'a> {
             matches!(key, UpstreamKey::Scoped) && self.had_other_name(store, content)
         };
         let upstream_key = upstream_key.filter(|key| !is_misleading(key));
-        let protocol = self.route.settings.protocol;
+        let protocol = self.route.settings.protocol();
         let is_compact = store.supports(RELEASE_0_8);
         NewDetails { origin, content, upstream_key, references, protocol, hides_key, is_compact }
             .encode(name)
@@ -240,7 +240,7 @@ impl<'a> ClaimBuilder<'a> {
             .in_context(self.context)
             .meeting_foreign(record.is_foreign)
             .sharing_with_bound(shares_with_unverified(policy, route, tenant, credential))
-            .with_protocol(self.route.settings.protocol)
+            .with_protocol(self.route.settings.protocol())
             .requiring_match(is_name_shared || requires_match(policy, route, tenant, credential));
         let mut request_digest = input.request_digest(route.settings);
         if store.supports(RELEASE_0_11) {

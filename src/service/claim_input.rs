@@ -251,7 +251,7 @@ impl ClaimInput {
 
     /// Computes the digest under an operation's settings.
     pub(crate) fn request_digest(&self, settings: &OperationSettings) -> RequestDigest {
-        let mut digest = self.digest(&settings.fingerprint, settings.protocol, Escapes::AsSent);
+        let mut digest = self.digest(&settings.fingerprint, settings.protocol(), Escapes::AsSent);
         if let Some(context) = &self.context {
             digest.set_context(context.encode());
         }
@@ -267,7 +267,7 @@ impl ClaimInput {
         let rules = &settings.fingerprint;
         let request = self.request().filter(|_| digest.normalized().is_none());
         let respelled = request.and_then(|it| escapes::normalized(it.compared_target()));
-        let normalized = || self.digest(rules, settings.protocol, Escapes::Normalized);
+        let normalized = || self.digest(rules, settings.protocol(), Escapes::Normalized);
         Comparison {
             normalized_digest: respelled.map(|_| normalized().fingerprint.digest),
             parts: self.part_hashes(rules),

@@ -31,7 +31,7 @@ pub(crate) fn may_be_in_body(
     };
     let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], |value| value.as_bytes());
     match field {
-        Field::Json(_) => settings.protocol.may_hold_json(headers),
+        Field::Json(_) => settings.protocol().may_hold_json(headers),
         Field::Form(_) => is_form(media_type) || is_multipart_form(media_type),
         Field::Header(_) | Field::Query(_) => false,
     }
@@ -58,7 +58,7 @@ impl HttpRequest {
         }
         let unshared = ParsedBody::default();
         let parsed = self.parsed.as_deref().unwrap_or(&unshared);
-        settings.protocol.json(&self.fields(), &self.content.body, &pointers, parsed).map(Some)
+        settings.protocol().json(&self.fields(), &self.content.body, &pointers, parsed).map(Some)
     }
 
     /// Builds the natural key of an operation. Values outside a JSON body count as JSON strings.
@@ -67,7 +67,7 @@ impl HttpRequest {
     ///
     /// If a field is missing, empty, ambiguous or too long.
     pub(crate) fn natural_key(&self, settings: &OperationSettings) -> Result<NaturalKey, Problem> {
-        let (fields, members) = (&settings.keys.natural, &settings.natural_key);
+        let (fields, members) = (&settings.keys.natural, &settings.keys.members);
         let document = self.json(settings, fields.iter().filter_map(Source::field))?;
         let document = document.and_then(|it| it.document);
         let mut values = Vec::with_capacity(fields.len());
@@ -117,7 +117,7 @@ impl HttpRequest {
 
     /// Whether a `key_from` field is present, valid or not.
     pub(crate) fn has_field_key(&self, route: &RouteMatch<'_>) -> bool {
-        !matches!(self.field_key(route.settings, route.operation.key_max), Ok(None))
+        !matches!(self.field_key(route.settings, route.settings.key_max), Ok(None))
     }
 
     fn key_text(

@@ -60,7 +60,7 @@ pub(super) fn claim(
     name: &RecordName,
     proof: Proof<'_>,
 ) -> Result<Option<Box<JournalClaim>>, Problem> {
-    let (Some(resume), operation) = (route.settings.resume, route.settings) else {
+    let (Some(resume), operation) = (route.settings.resume(), route.settings) else {
         return Ok(None);
     };
     if !store.supports(RELEASE_0_7) {
@@ -101,7 +101,7 @@ pub(crate) fn may_be_lost(store: &Store, operation: &OperationSettings) -> bool 
         let end = operation.retention.until(quarantine::retained_from(restore, clock));
         end.is_none_or(|end| clock.earliest() < end)
     };
-    operation.resume.is_some() && store.with_quarantine(is_retained) == Some(true)
+    operation.resume().is_some() && store.with_quarantine(is_retained) == Some(true)
 }
 
 /// Counts and logs the first attempt of a retry that continues a rejected request's journal.

@@ -52,7 +52,7 @@ impl Forecast {
             OnUnknown::Takeover { by_client_key: true, .. }
         );
         let spans_restore = policy.precedents.of(settings).is_some_and(|lost| {
-            if settings.resume.is_some() {
+            if settings.resume().is_some() {
                 lost.keeps_journal
             } else {
                 lost.keeps_key && forwards_key
@@ -74,12 +74,12 @@ impl Forecast {
 
     fn route(&self, stored_name: &str, generation: &Generation) -> RouteMatch<'_> {
         let named = self.policy.of_stored(stored_name);
-        if generation.journal.is_none() || named.settings.resume.is_some() {
+        if generation.journal.is_none() || named.settings.resume().is_some() {
             return named;
         }
         // Middleware under a root path names a record after the path that it received.
         let mut mounted = self.policy.framework_routes(&named).into_iter();
-        mounted.find(|route| route.settings.resume.is_some()).unwrap_or(named)
+        mounted.find(|route| route.settings.resume().is_some()).unwrap_or(named)
     }
 
     fn is_rerouted(&self, stored_name: &str, generation: &Generation) -> bool {
@@ -126,7 +126,7 @@ impl Forecast {
 /// Whether the operation resumes, and what its handler has shown this process.
 pub(crate) fn handler_state(store: &Store, settings: &OperationSettings) -> Operation {
     let mut operation = Operation {
-        resumes: settings.resume.is_some(),
+        resumes: settings.resume().is_some(),
         stores_requests: settings.resume_for().is_some(),
         ..Operation::default()
     };
@@ -139,10 +139,10 @@ pub(crate) fn handler_state(store: &Store, settings: &OperationSettings) -> Oper
 
 /// Whether `policy` names `tenant` for callers of the operation who have no API key.
 fn assigns(policy: &Policy, operation: &str, tenant: &str) -> bool {
-    let auth = &policy.auth_options;
+    let auth = &policy.auth;
     let passthrough = auth.passthrough.as_ref().map(|passthrough| &*passthrough.tenant);
     let anonymous = policy.of_stored(operation).settings.callers.tenant.as_deref();
-    [passthrough, anonymous, auth.jwt.tenant.as_deref()].contains(&Some(tenant))
+    [passthrough, anonymous, auth.jwt_tenant().map(|tenant| &**tenant)].contains(&Some(tenant))
 }
 
 /// Whether a listing of all unfinished requests takes `record` from the index of retried ones,

@@ -3,7 +3,7 @@
 use protocol::key::NaturalKey;
 use protocol::{IdempotencyKey, RecordName, Scope};
 
-use crate::config::Operation;
+use crate::config::OperationSettings;
 use crate::problem::{Code, Problem};
 
 /// The longest natural key that is parsed. A valid one is far shorter, even if fully escaped.
@@ -25,8 +25,12 @@ impl RecordKey {
     /// # Errors
     ///
     /// If the key is invalid.
-    pub(crate) fn given(operation: &Operation, text: &str, limit: usize) -> Result<Self, Problem> {
-        Ok(match operation.natural_key.as_slice() {
+    pub(crate) fn given(
+        operation: &OperationSettings,
+        text: &str,
+        limit: usize,
+    ) -> Result<Self, Problem> {
+        Ok(match operation.keys.members.as_slice() {
             [] => Self::Sent(IdempotencyKey::from_text(text, limit)?),
             _ if text.len() > NATURAL_TEXT_BYTES_MAX => {
                 let detail = format!("the key is longer than {NATURAL_TEXT_BYTES_MAX} bytes");

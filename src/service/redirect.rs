@@ -82,7 +82,7 @@ impl RedirectSource {
         let (service, method) = (service.as_deref(), route.method());
 
         // A catch-all may cover both a payment and its receipt. Server actions redirect with 303.
-        if operation.money && route.has_rest() && operation.protocol != Protocol::ServerAction {
+        if operation.money && route.has_rest() && operation.protocol() != Protocol::ServerAction {
             return policy.is_same_path(service, method, from, to);
         }
         let other = policy.matching_in(service, method, to);

@@ -82,7 +82,7 @@ pub(crate) fn config(data: &[u8]) {
             let terms = PublishedTerms::of(&policy, None);
             assert_eq!(
                 terms.to_json()["operations"].as_array().map(Vec::len),
-                Some(policy.operations().len())
+                Some(policy.listed().count())
             );
             assert!(!terms.to_markdown().is_empty() && terms.to_openapi().is_object());
             assert!(warnings.iter().all(|it| it.severity == Severity::Warning));

@@ -43,17 +43,7 @@ impl Remote {
     ///
     /// Must be called within a tokio runtime, on which its tasks will run.
     pub fn start(config: RemoteConfig, clock: Arc<dyn Clock>) -> Self {
-        Self::start_with_addresses(config, Addresses::new(), clock)
-    }
-
-    /// Like [`Remote::start`]. `addresses` replace those in [`RemoteConfig::peers`], and may be
-    /// host names, which are resolved for each connection.
-    pub fn start_with_addresses(
-        config: RemoteConfig,
-        addresses: Addresses,
-        clock: Arc<dyn Clock>,
-    ) -> Self {
-        let configured = addresses_of(&config.peers, addresses);
+        let configured = addresses_of(&config.peers, &config.addresses);
         let remote = Self::connect(config, configured, clock);
         let client = remote.client().clone();
         let mut tasks = remote.inner.tasks.lock().expect("no holder panics");

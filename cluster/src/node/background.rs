@@ -88,7 +88,7 @@ pub(super) fn start(inner: Inner) -> Node {
     for task in tasks {
         spawn_into(&mut running, guarded(inner(), task));
     }
-    if let Some(address) = node.inner.founding.advertised.clone() {
+    if let Some(address) = node.inner.config.advertised.clone() {
         spawn_into(&mut running, guarded(inner(), Box::pin(relocation::run(inner(), address))));
     }
     drop(running);

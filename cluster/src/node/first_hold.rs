@@ -46,7 +46,7 @@ pub(super) fn response(checks_backup: bool) -> Bytes {
 /// `None` if an initial member does not respond.
 async fn nodes_that_check(inner: &Inner) -> Option<BTreeSet<NodeId>> {
     let own = inner.config.id;
-    let mut nodes = BTreeSet::from_iter(inner.founding.checks_backup.then_some(own));
+    let mut nodes = BTreeSet::from_iter(inner.config.checks_backup.then_some(own));
     for peer in inner.config.peers.iter().filter(|peer| peer.id != own) {
         let request =
             Request { kind: Opcode::ChecksBackup.into(), shard: NO_SHARD, body: Bytes::new() };

@@ -3,7 +3,6 @@
 //! Every shard of a new cluster starts on all initial members. If a home must stay in one region,
 //! the policy is therefore withheld until its replicas have left the others.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,9 +15,8 @@ use crate::error::StartError;
 use crate::features::SHARD_SETS;
 use crate::meta::placement::SLOTS;
 use crate::meta::{
-    Change, FormerNamings, Home, LayoutChange, MetaState, POLICY_BYTES_MAX, Refusal, Survive, Zones,
+    Change, FormerNamings, Home, LayoutChange, MetaState, POLICY_BYTES_MAX, Refusal, Survive,
 };
-use crate::types::address::Address;
 use crate::types::{NodeId, ShardId};
 
 /// The timeout and retry pause for proposing the initial metadata.
@@ -27,15 +25,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The pause between attempts to publish zones.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The [`NodeOptions`](crate::NodeOptions) that become metadata.
-#[derive(Default)]
-pub(crate) struct FoundingOptions {
-    pub(crate) zones: Zones,
-    pub(crate) confined_homes: BTreeSet<String>,
-    pub(crate) checks_backup: bool,
-    pub(crate) advertised: Option<Address>,
-}
 
 pub(super) async fn run(inner: Arc<Inner>) {
     let replicas = inner.replicas();
@@ -52,23 +41,22 @@ pub(super) async fn run(inner: Arc<Inner>) {
 
 /// Proposes the initial metadata unless it exists.
 async fn found(inner: &Inner) -> Result<(), StartError> {
-    let (config, settings, router) = (&inner.config, &inner.founding, &inner.router);
+    let (config, router) = (&inner.config, &inner.router);
     let members: Vec<_> = config.peers.iter().map(|peer| peer.id).collect();
     let Some(nodes) = inner.bootstrapper.first_members(&config.peers) else { return Ok(()) };
     // Clusters created by older releases have no meta group yet.
     inner.meta_group.initialize(&members).await?;
     feature_activation::before_first_metadata(inner).await;
     first_hold::set(inner).await;
-    let mut confined = settings.confined_homes.clone();
+    let mut confined = config.confined_homes.clone();
     confined.retain(|name| config.homes.iter().any(|home| home.name == *name));
     let is_confined = !confined.is_empty();
     let (shards, homes) = first_shards(config)?;
     let found =
         |policy| Change::Found { nodes: nodes.clone(), shards, homes: homes.clone(), policy };
     while router.metadata().version == 0 {
-        let layout =
-            MetaState::first_layout(found(None), config.shards, &settings.zones, &confined)
-                .map_err(|error| StartError::Config(error.to_string()))?;
+        let layout = MetaState::first_layout(found(None), config.shards, &config.zones, &confined)
+            .map_err(|error| StartError::Config(error.to_string()))?;
         // With older members, only a home that needs the layout is worth waiting for.
         let is_required = is_confined || shards != config.shards;
         let layout = layout.filter(|_| is_required || router.features.active() >= SHARD_SETS);
@@ -167,7 +155,7 @@ async fn propose(
 /// Gives members without a zone the configured one, so that an existing cluster can adopt zones.
 async fn publish_zones(inner: &Inner) {
     loop {
-        let (state, mut zones) = (inner.router.meta_state(), inner.founding.zones.clone());
+        let (state, mut zones) = (inner.router.meta_state(), inner.config.zones.clone());
         let is_missing =
             |node: &NodeId| state.nodes.contains_key(node) && state.zone(*node).is_none();
         zones.retain(|node, _| state.version == 0 || is_missing(node));

@@ -71,7 +71,7 @@ fn is_member_with_own_directory(inner: &Inner) -> bool {
 /// While no member is connected, tries the configured addresses for all of them. The node that such
 /// an address is listed for may be gone, and the operator has then given that of another.
 async fn find_any_member(inner: &Inner) {
-    let own = inner.founding.advertised.as_ref();
+    let own = inner.config.advertised.as_ref();
     for seed in inner.router.configured().values().filter(|seed| Some(*seed) != own) {
         if !inner.transport.connected().is_empty() {
             return;

@@ -85,17 +85,14 @@ pub(super) fn config(id: u64, peers: &[(u64, SocketAddr)]) -> NodeConfig {
         addr: *addr,
         region: "here".to_owned(),
     };
-    NodeConfig {
-        cluster: "payments".to_owned(),
-        id: NodeId(id),
-        data_dir: "unused".into(),
-        peers: peers.iter().map(peer).collect(),
-        shards: 16,
-        secret: secret(1),
-        tls: None,
-        first_policy: None,
-        homes: vec![],
-    }
+    NodeConfig::new(
+        "payments".to_owned(),
+        NodeId(id),
+        "unused".into(),
+        peers.iter().map(peer).collect(),
+        16,
+        secret(1),
+    )
 }
 
 pub(super) fn secret(byte: u8) -> Secret {

@@ -22,6 +22,7 @@ pub(crate) fn config(cluster: &Cluster) -> RemoteConfig {
     RemoteConfig {
         cluster: "test".to_owned(),
         peers: cluster.addresses.iter().enumerate().map(peer).collect(),
+        addresses: Default::default(),
         shards: cluster.shards,
         secret: Secret::new(b"a secret of the tests, long enough".to_vec()).unwrap(),
         tls: None,

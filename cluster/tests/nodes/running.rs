@@ -89,15 +89,15 @@ impl Cluster {
             region: self.regions[index % self.regions.len()].to_owned(),
         };
         NodeConfig {
-            cluster: "test".to_owned(),
-            id: NodeId(index as u64 + 1),
-            data_dir: self.folder.path().join(index.to_string()),
-            peers: self.addresses.iter().take(self.first).enumerate().map(peer).collect(),
-            shards: self.shards,
-            secret: Secret::new(b"a secret of the tests, long enough".to_vec()).unwrap(),
-            tls: None,
             first_policy: Some(policy(self.quotas.clone())),
-            homes: vec![],
+            ..NodeConfig::new(
+                "test".to_owned(),
+                NodeId(index as u64 + 1),
+                self.folder.path().join(index.to_string()),
+                self.addresses.iter().take(self.first).enumerate().map(peer).collect(),
+                self.shards,
+                Secret::new(b"a secret of the tests, long enough".to_vec()).unwrap(),
+            )
         }
     }
 
@@ -110,16 +110,12 @@ impl Cluster {
         loop {
             let listener = listener.try_clone().unwrap();
             // Mixes nodes on the runtime of the test with nodes on two and four engine threads.
-            let mut options = cluster::NodeOptions::default();
-            options.engine_threads = std::num::NonZeroUsize::new(index % 3 * 2);
-            options.tracks_changes = true;
-            let node = Node::start_with_options(
-                self.config(index),
-                options,
-                listener,
-                Arc::new(SystemClock),
-            )
-            .await;
+            let config = NodeConfig {
+                engine_threads: std::num::NonZeroUsize::new(index % 3 * 2),
+                tracks_changes: true,
+                ..self.config(index)
+            };
+            let node = Node::start(config, listener, Arc::new(SystemClock)).await;
             match node {
                 // A stopped node's background threads release its files shortly afterwards.
                 Err(StartError::InUse { .. }) if begin.elapsed() < TIMEOUT => {

@@ -336,15 +336,15 @@ pub(crate) fn address(node: usize) -> SocketAddr {
 fn config(node: usize) -> NodeConfig {
     let peer = |node: usize| Peer { id: id(node), addr: address(node), region: "here".to_owned() };
     NodeConfig {
-        cluster: "simulated".to_owned(),
-        id: id(node),
-        data_dir: format!("/simulated/{node}").into(),
-        peers: (0..FIRST).map(peer).collect(),
-        shards: SHARDS,
-        secret: Secret::new(b"a secret of the simulation".to_vec()).unwrap(),
-        tls: None,
         first_policy: Some(PolicyDocument::default()),
-        homes: vec![],
+        ..NodeConfig::new(
+            "simulated".to_owned(),
+            id(node),
+            format!("/simulated/{node}").into(),
+            (0..FIRST).map(peer).collect(),
+            SHARDS,
+            Secret::new(b"a secret of the simulation".to_vec()).unwrap(),
+        )
     }
 }
 

@@ -47,7 +47,7 @@ pub(in crate::api) async fn name_credential(
     // Viewers could otherwise test guessed credentials against record names.
     let call = Call::receive_for_tenants(&api, request, Role::Operator).await?;
     let body: CredentialBody = extract::body(&call.body)?;
-    let Some(passthrough) = &call.policy.auth_options.passthrough else {
+    let Some(passthrough) = &call.policy.auth.passthrough else {
         return Err(Problem::invalid("the policy has no [auth.passthrough]"));
     };
     call.admin.require_tenant(&passthrough.tenant)?;

@@ -311,7 +311,7 @@ fn credential(
         && (separates_callers(policy, matched, tenant)
             || (body.request.is_some() && has_no_gateway_callers(policy, tenant)));
     let Some(credential) = &body.credential else {
-        let passthrough = policy.auth_options.passthrough.as_ref();
+        let passthrough = policy.auth.passthrough.as_ref();
         return match (is_isolated, is_ambiguous) {
             (true, _) if passthrough.is_some_and(|it| &*it.tenant == tenant) => {
                 Err(Problem::invalid(

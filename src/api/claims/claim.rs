@@ -246,7 +246,7 @@ pub(super) fn lease(operation: &OperationSettings, text: &str) -> Result<Millis,
 /// Retention can be shortened down to the policy's minimum, but not extended.
 fn terms(operation: &OperationSettings, body: &ClaimTerms) -> Result<RecordPolicy, Problem> {
     let mut terms = operation.record_policy();
-    terms.expires_unknown = operation.expiry.covers_workers() && body.on_unknown.is_none();
+    terms.expires_unknown = operation.on_unknown.expires_workers() && body.on_unknown.is_none();
     if let Some(text) = &body.retention {
         let wanted = duration("retention", text)?;
         let allowed = match terms.retention {

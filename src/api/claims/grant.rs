@@ -150,7 +150,7 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let target = Target::find(&api, &call, &body.operation, &body.key, body.sub_account).await?;
     let grant = grant(body.fence, &body.token)?;
     let marker = journal::marker(body.journal.as_deref())?;
-    if journal::is_unfinished(marker) || target.matched.settings.lacks_journal {
+    if journal::is_unfinished(marker) || target.matched.settings.lacks_journal() {
         let ended = end_attempt(&api, &call, target, grant, body.journal.as_deref()).await?;
         return Ok(outcome::rendered(&ended));
     }
@@ -290,7 +290,7 @@ impl<'a> Target<'a> {
         marker: Option<&str>,
     ) -> Result<Option<Progress>, Problem> {
         let operation = self.matched.settings;
-        if operation.resume.is_none() {
+        if operation.resume().is_none() {
             return Ok(None);
         }
         // Whether a rejection is an outcome depends on the record.

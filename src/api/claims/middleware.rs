@@ -102,7 +102,7 @@ async fn serve_claim(api: Arc<Api>, call: Call, routing: Routing) -> Result<Resp
     });
     let routed = host::select(&api, &call, &routing, &mut incoming).await;
     let (route, added) = incoming.matched(&api.policy);
-    let rpc_call = incoming.call(route.settings.protocol).await;
+    let rpc_call = incoming.call(route.settings.protocol()).await;
     let rpc_call = rpc_call.as_ref();
     let decided = async { decide(&api, &call, &incoming, &route, &added, routed?, rpc_call).await };
     let problem = match decided.await {
@@ -117,7 +117,7 @@ async fn serve_claim(api: Arc<Api>, call: Call, routing: Routing) -> Result<Resp
     }
     let audience = Audience::of(&incoming.head.headers);
     let response = audience.adapt(route.settings.render_problem(problem.clone()));
-    let mut response = Recipient::new(route.settings.protocol, rpc_call).deliver(response).await;
+    let mut response = Recipient::new(route.settings.protocol(), rpc_call).deliver(response).await;
     route.settings.echo.set_defaults(response.headers_mut());
     if matches!(problem.code(), Code::ShardUnavailable | Code::ConfigMismatch) {
         // The middleware tries other processes, and sends this response if they all fail.
@@ -220,7 +220,7 @@ async fn decide(
             let advisor = advisor();
             advisor.received(sent);
             advisor.answered(&response);
-            let response = Recipient::new(operation.protocol, rpc_call).deliver(response).await;
+            let response = Recipient::new(operation.protocol(), rpc_call).deliver(response).await;
             let mut response = Audience::of(sent).adapt(response);
             operation.echo.set_defaults(response.headers_mut());
             let added = relay.marked(added.clone(), Some(&Marker::Complete));
@@ -230,7 +230,7 @@ async fn decide(
         Outcome::InProgress { lease_until } => {
             return Err(api.lease_stats.in_progress(&operation.name, lease_until.since(now)));
         }
-        Outcome::Indeterminate if operation.resume.is_none() => {
+        Outcome::Indeterminate if operation.resume().is_none() => {
             let problem = outcome::refused(&decided, operation.indeterminate_status);
             return Err(blocked_key::with_expiry(problem, &store, pending.name()).await);
         }
@@ -309,7 +309,7 @@ async fn refused(
             })
             .await
         }
-        Outcome::Indeterminate if route.settings.resume.is_some() => blocked(status),
+        Outcome::Indeterminate if route.settings.resume().is_some() => blocked(status),
         _ => outcome::refused(&decided, status),
     }
 }
@@ -376,7 +376,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
         }
         _ => relay.marked(added, relayed_marker(&finished, &decided.outcome, &relay)),
     };
-    let recipient = Recipient::new(finished.route.settings.protocol, rpc_call.as_ref());
+    let recipient = Recipient::new(finished.route.settings.protocol(), rpc_call.as_ref());
     let echo = &finished.route.settings.echo;
     match finished.delivery(decided, &api.backend, &api.traffic) {
         Delivery::Own(mut headers) => {
@@ -495,7 +495,7 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
         Handle::decode(&handle, &api.policy, &call.identity)?;
     api.lease_stats.forget(&grant.token);
     // The libraries also call this after `NothingSent`, which speaks only of its own step.
-    let command = if api.policy.of_stored(&operation).settings.lacks_journal {
+    let command = if api.policy.of_stored(&operation).settings.lacks_journal() {
         Command::Unknown { name, grant, cause: Cause::Reported }
     } else {
         Command::Release { name, grant, evidence: ReleaseEvidence::Holder }

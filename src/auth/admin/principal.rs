@@ -31,8 +31,8 @@ pub(crate) struct ProviderUser {
 }
 
 impl Principal {
-    pub(super) fn of_token((admin, permission): &(AdminSettings, Permission)) -> Self {
-        let (name, permissions) = (admin.name.clone(), vec![permission.clone()]);
+    pub(super) fn of_token(admin: &AdminSettings) -> Self {
+        let (name, permissions) = (admin.name.clone(), vec![admin.permission.clone()]);
         Self { name, user: None, acting_role: Role::Viewer, permissions }
     }
 

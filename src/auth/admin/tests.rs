@@ -245,6 +245,6 @@ fn unreadable_sso_settings_disable_only_the_groups() {
     let text =
         format!("[sso]\nissuer = 'https://id.test'\nclient_id = 'c'\nnew = 1\n{GROUPS}{ops}");
     let policy = Policy::parse_partially(Path::new("policy.toml"), &text);
-    assert!(!policy.disabled.all_operations() && policy.admin_options.groups.is_empty());
+    assert!(!policy.disabled.all_operations() && policy.admins[0].token_sha256().is_some());
     assert_eq!(policy.admins.len(), 1);
 }

@@ -40,13 +40,13 @@ impl Tenants {
     /// Releases up to 0.12.0 name its records after that method. Only former namings, and a cluster
     /// that may still have such a process, do the same.
     pub(super) fn delegates_long_token(&self, headers: &HeaderMap) -> bool {
-        let options = &self.shared.options;
-        options.skips_long_tokens && options.delegates() && has_long_token(headers)
+        let auth = &self.shared.auth;
+        auth.skips_long_tokens && auth.delegates() && has_long_token(headers)
     }
 
     pub(super) fn has_credential_header(&self, headers: &HeaderMap) -> bool {
         headers.contains_key(AUTHORIZATION)
-            || headers.contains_key(self.shared.options.api_key_header())
+            || headers.contains_key(self.shared.auth.api_key_header())
     }
 
     /// The digest of the cookie pieces that forward auth has left out when it named `caller`.

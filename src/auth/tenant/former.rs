@@ -13,7 +13,7 @@ use super::forward::Forwarder;
 use super::jwt::TokenVerifier;
 use super::{Identity, KEY_BYTES_MAX, Registry, Tenants, unauthenticated};
 use crate::config::naming::{ApiKeyOwner, identifies_alike};
-use crate::config::{Callers, ForwardAuth, Policy, TrustedHeader};
+use crate::config::{AuthSettings, Callers, ForwardAuth, Policy, TrustedHeader};
 use crate::net::listener::Client;
 use crate::problem::Problem;
 
@@ -108,32 +108,25 @@ pub(super) fn methods(policy: &Policy, active: &Registry) -> Vec<Option<Tenants>
             continue;
         }
         let newer = || [active].into_iter().chain(all.iter().flatten().map(|it| &*it.shared));
-        let options = &former.auth_options;
+        let auth = &former.auth;
         let tokens = former.auth.jwt.as_ref().map(|jwt| {
-            let renamed = newer().find_map(|it| it.tokens.as_ref()?.renamed(jwt, &options.jwt));
-            renamed.unwrap_or_else(|| TokenVerifier::new(jwt, &options.jwt)).accepting_id_tokens()
+            let renamed = newer().find_map(|it| it.tokens.as_ref()?.renamed(jwt));
+            renamed.unwrap_or_else(|| TokenVerifier::new(jwt)).accepting_id_tokens()
         });
         // A proxy proves itself with its present secrets, whatever the former policy listed.
-        let mut trusted_secrets = &options.trusted_secrets;
-        let trusted_header = former.auth.trusted_header.as_ref().map(|own| {
-            let mut proxies = newer()
-                .filter_map(|it| Some((it.trusted_header.as_ref()?, &it.options.trusted_secrets)));
-            let newest = proxies.find(|(it, _)| is_same_proxy(it, own));
-            let (newest, secrets) = newest.unwrap_or((own, trusted_secrets));
-            trusted_secrets = secrets;
-            TrustedHeader { name: own.name.clone(), ..newest.clone() }
+        let trusted_header = auth.trusted_header.as_ref().map(|own| {
+            let mut proxies = newer().filter_map(|it| it.auth.trusted_header.as_ref());
+            let newest = proxies.find(|it| is_same_proxy(it, own)).unwrap_or(own);
+            TrustedHeader { name: own.name.clone(), caller: own.caller.clone(), ..newest.clone() }
         });
-        let forwarder = options.forward.as_ref().map(|own| {
-            let mut endpoints = newer().filter_map(|it| it.options.forward.as_ref());
+        let forwarder = auth.forward.as_ref().map(|own| {
+            let mut endpoints = newer().filter_map(|it| it.auth.forward.as_ref());
             Forwarder::former(endpoints.find(|it| is_same_endpoint(it, own)).unwrap_or(own))
         });
-        let mut options = options.clone();
-        options.trusted_secrets = trusted_secrets.clone();
         let registry = Registry {
             tokens,
-            trusted_header,
             forwarder,
-            options,
+            auth: AuthSettings { trusted_header, ..auth.clone() },
             is_former: true,
             ..Registry::default()
         };

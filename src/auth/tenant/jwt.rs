@@ -11,7 +11,7 @@ use super::jwks_file::JwksFile;
 use crate::auth::jwks_url::JwksUrl;
 use crate::auth::token::{SignedToken, TokenError, audiences, claim, claimed_issuer, is_subject};
 use crate::config::jwks::VerifyingKey;
-use crate::config::{JwtOptions, JwtSettings, TENANT_PLACEHOLDER};
+use crate::config::{JwtKeys, JwtSettings, JwtTenant, TENANT_PLACEHOLDER};
 
 /// How the issuer of Microsoft Entra's v1.0 tokens starts.
 const ENTRA_V1: &str = "https://sts.windows.net/";
@@ -20,9 +20,6 @@ const ENTRA_V1: &str = "https://sts.windows.net/";
 #[derive(Debug)]
 pub(super) struct TokenVerifier {
     settings: JwtSettings,
-    audiences: Vec<String>,
-    fixed_tenant: Option<Arc<str>>,
-    accepts_id_tokens: bool,
     keys: Arc<KeySource>,
 }
 
@@ -42,36 +39,27 @@ pub(super) struct Bearer {
 }
 
 impl TokenVerifier {
-    pub(super) fn new(settings: &JwtSettings, options: &JwtOptions) -> Self {
-        let keys = match &options.jwks_url {
-            Some(endpoint) => KeySource::Url(JwksUrl::new(endpoint)),
-            None => KeySource::File(JwksFile::watch(settings.jwks_file.clone())),
+    pub(super) fn new(settings: &JwtSettings) -> Self {
+        let keys = match &settings.keys {
+            JwtKeys::Url(endpoint) => KeySource::Url(JwksUrl::new(endpoint)),
+            JwtKeys::File(file) => KeySource::File(JwksFile::watch(file.clone())),
         };
-        Self {
-            settings: settings.clone(),
-            audiences: options.audiences(settings).map(str::to_owned).collect(),
-            fixed_tenant: options.tenant.clone(),
-            accepts_id_tokens: options.accepts_id_tokens,
-            keys: Arc::new(keys),
-        }
+        Self { settings: settings.clone(), keys: Arc::new(keys) }
     }
 
     /// A verifier that reads the tenant as `settings` do, and trusts what this one trusts. `None`
     /// if the issuers differ.
-    pub(super) fn renamed(&self, settings: &JwtSettings, options: &JwtOptions) -> Option<Self> {
-        let tenant_claim = settings.tenant_claim.clone();
+    pub(super) fn renamed(&self, settings: &JwtSettings) -> Option<Self> {
         (settings.issuer == self.settings.issuer).then(|| Self {
-            settings: JwtSettings { tenant_claim, ..self.settings.clone() },
-            audiences: self.audiences.clone(),
-            fixed_tenant: options.tenant.clone(),
-            accepts_id_tokens: self.accepts_id_tokens,
+            settings: JwtSettings { tenant: settings.tenant.clone(), ..self.settings.clone() },
             keys: Arc::clone(&self.keys),
         })
     }
 
     /// The verifier for a former policy, which may have accepted ID tokens whatever its text says.
-    pub(super) fn accepting_id_tokens(self) -> Self {
-        Self { accepts_id_tokens: true, ..self }
+    pub(super) fn accepting_id_tokens(mut self) -> Self {
+        self.settings.accepts_id_tokens = true;
+        self
     }
 
     /// Whether the key file cannot be read, so that every token is rejected.
@@ -104,15 +92,19 @@ impl TokenVerifier {
 
     fn check(&self, claims: &Value, key: &VerifyingKey) -> Result<Bearer, TokenError> {
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
-        let claimed = || claim(claims, &self.settings.tenant_claim).and_then(sole_name);
-        let tenant = self.fixed_tenant.as_deref().or_else(claimed).ok_or(TokenError::Tenant)?;
+        let tenant = match &self.settings.tenant {
+            JwtTenant::Fixed(tenant) => tenant,
+            JwtTenant::Claim(name) => {
+                claim(claims, name).and_then(sole_name).ok_or(TokenError::Tenant)?
+            }
+        };
         if !text("iss").is_some_and(|issuer| self.is_issuer(issuer, tenant, key)) {
             return Err(TokenError::Issuer);
         }
         if !audiences(claims).any(|name| self.is_audience(name)) {
             return Err(TokenError::Audience);
         }
-        if text("token_use") == Some("id") && !self.accepts_id_tokens {
+        if text("token_use") == Some("id") && !self.settings.accepts_id_tokens {
             return Err(TokenError::IdToken);
         }
         let subject = claims.get("sub").and_then(identifier);
@@ -137,7 +129,7 @@ impl TokenVerifier {
         // Entra's v1.0 tokens have the client ID or its default URI, whichever was requested.
         let is_entra_v1 = self.settings.issuer.starts_with(ENTRA_V1);
         let client_id = name.strip_prefix("api://").filter(|_| is_entra_v1);
-        self.audiences.iter().any(|own| own == name || Some(own.as_str()) == client_id)
+        self.settings.audiences.iter().any(|own| own == name || Some(own.as_str()) == client_id)
     }
 }
 

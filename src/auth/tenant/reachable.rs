@@ -6,21 +6,21 @@ use crate::config::policy::reserved::{
     SESSION_PREFIX, TRUSTED_CREDENTIAL,
 };
 use crate::config::{
-    AuthOptions, CallerKind, ForwardTenant, Policy, Rotation, RouteMatch, is_name,
+    AuthSettings, CallerKind, ForwardTenant, Policy, Rotation, RouteMatch, is_name,
 };
 
 /// Whether an authentication method has this fixed `tenant`.
-pub(super) fn is_fixed(options: &AuthOptions, tenant: &str) -> bool {
-    let forwarded = options.forward.as_ref().map(|forward| &forward.tenant);
-    options.jwt.tenant.as_deref() == Some(tenant)
-        || options.passthrough.as_ref().is_some_and(|it| &*it.tenant == tenant)
+pub(super) fn is_fixed(auth: &AuthSettings, tenant: &str) -> bool {
+    let forwarded = auth.forward.as_ref().map(|forward| &forward.tenant);
+    auth.jwt_tenant().map(|tenant| &**tenant) == Some(tenant)
+        || auth.passthrough.as_ref().is_some_and(|it| &*it.tenant == tenant)
         || matches!(forwarded, Some(ForwardTenant::Fixed(fixed)) if &**fixed == tenant)
 }
 
 /// Whether a caller of the operation can belong to `tenant`.
 pub(crate) fn may_belong(policy: &Policy, matched: &RouteMatch<'_>, tenant: &str) -> bool {
     (policy.accepts_unlisted_tenants() && is_name(tenant))
-        || is_fixed(&policy.auth_options, tenant)
+        || is_fixed(&policy.auth, tenant)
         || matched.settings.callers.tenant.as_deref() == Some(tenant)
         || policy.tenant(tenant).is_some()
 }
@@ -38,7 +38,7 @@ pub(crate) fn may_prove(
         CallerKind::Rotating if credential == ABSENT_CREDENTIAL => true,
         CallerKind::Named => is_subject(after(CALLER_PREFIX)),
         CallerKind::Stable | CallerKind::Rotating => {
-            let is_session = policy.auth_options.rotation() == Some(Rotation::Mixed)
+            let is_session = policy.auth.rotation() == Some(Rotation::Mixed)
                 && credential.starts_with(SESSION_PREFIX);
             let digest = after(if is_session { SESSION_PREFIX } else { PASSTHROUGH_PREFIX });
             digest.len() == 32 && digest.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
@@ -57,14 +57,14 @@ pub(crate) fn may_prove(
 
 /// Whether any caller of `tenant` can replay a record that belongs to no credential.
 pub(crate) fn shares_records(policy: &Policy, matched: &RouteMatch<'_>, tenant: &str) -> bool {
-    let (options, callers) = (&policy.auth_options, &matched.settings.callers);
-    let separates = options.passthrough.is_some()
-        || (options.names_callers() && !callers.shares_keys)
+    let (auth, callers) = (&policy.auth, &matched.settings.callers);
+    let separates = auth.passthrough.is_some()
+        || (auth.names_callers() && !callers.shares_keys)
         || callers.tenant.is_some();
     !separates
         || callers.ignores_credentials
         || policy.auth.jwt.is_some()
-        || (policy.auth.trusted_header.is_some() && options.trusted_caller.is_none())
+        || (policy.auth.trusted_header.is_some() && auth.trusted_caller().is_none())
         || policy.tenant(tenant).is_some_and(|tenant| !tenant.credentials.is_empty())
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn shares_with_unverified(
     credential: &str,
 ) -> bool {
     let callers = &matched.settings.callers;
-    let passthrough = policy.auth_options.passthrough.as_ref().map(|it| &*it.tenant);
+    let passthrough = policy.auth.passthrough.as_ref().map(|it| &*it.tenant);
     let shares = |of_tenant: Option<&str>, other: &str| {
         of_tenant == Some(tenant)
             && other != credential
@@ -108,9 +108,9 @@ pub(crate) fn requires_match(
 
 /// Whether some HTTP callers of `tenant` would miss a record that belongs to no credential.
 pub(crate) fn separates_callers(policy: &Policy, matched: &RouteMatch<'_>, tenant: &str) -> bool {
-    let (options, callers) = (&policy.auth_options, &matched.settings.callers);
-    let separates = options.passthrough.as_ref().is_some_and(|it| &*it.tenant == tenant)
-        || (options.names_callers() && !callers.shares_keys)
+    let (auth, callers) = (&policy.auth, &matched.settings.callers);
+    let separates = auth.passthrough.as_ref().is_some_and(|it| &*it.tenant == tenant)
+        || (auth.names_callers() && !callers.shares_keys)
         || callers.anonymous_tenant() == Some(tenant);
     separates && !callers.ignores_credentials
 }
@@ -120,6 +120,6 @@ pub(crate) fn has_no_gateway_callers(policy: &Policy, tenant: &str) -> bool {
     let keys = policy.tenant(tenant).map_or(&[][..], |it| &it.credentials);
     let has_other_method = policy.auth.jwt.is_some()
         || policy.auth.trusted_header.is_some()
-        || policy.auth_options.delegates();
+        || policy.auth.delegates();
     !has_other_method && !keys.is_empty() && keys.iter().all(|key| !key.gateway)
 }

@@ -19,7 +19,6 @@ use crate::problem::Problem;
 /// header is repeated. Such a request never falls back to another credential.
 pub(super) fn tenant<'a>(
     trusted: &TrustedHeader,
-    other_secrets: &[[u8; 32]],
     headers: &'a HeaderMap,
     names: &[String],
 ) -> Result<Option<&'a [u8]>, Problem> {
@@ -28,7 +27,7 @@ pub(super) fn tenant<'a>(
         None => None,
         Some(secret) => one_line(headers, &secret.header)?.map(|sent| {
             let digest: [u8; 32] = Sha256::digest(sent.as_bytes()).into();
-            digest == secret.sha256 || other_secrets.contains(&digest)
+            secret.sha256.contains(&digest)
         }),
     };
     match (named, is_right) {

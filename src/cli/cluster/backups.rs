@@ -17,7 +17,7 @@ use super::location::Target;
 use super::process_file::ProcessFileArgs;
 use crate::api::record_view::time;
 use crate::cli::{CliError, by_secret, print_warnings, progress};
-use crate::config::{Process, ProcessOptions};
+use crate::config::Process;
 use crate::net::object_storage::{Location, ObjectStorage, Retries};
 
 /// The minimum rate. Nodes drop a shard snapshot unless its next chunk is requested within a
@@ -61,11 +61,11 @@ fn parse_pace(text: &str) -> Result<ByteSize, String> {
 }
 
 pub(super) fn take(args: &BackupArgs) -> Result<(), CliError> {
-    let config = load(&args.process_file.path()?)?;
+    let process = load(&args.process_file.path()?)?;
     let pace = args.pace.as_u64();
     let (progress, cluster_id) = match Target::of(&args.location)? {
-        Target::Files(directory) => write_files(config, &directory, pace)?,
-        Target::Objects(location) => upload(config, location, pace)?,
+        Target::Files(directory) => write_files(&process, &directory, pace)?,
+        Target::Objects(location) => upload(&process, location, pace)?,
     };
     if args.json {
         let mut output = counts(progress);
@@ -92,13 +92,13 @@ async fn until_names_hold<T>(
 
 /// Returns the counts and the cluster's ID.
 fn write_files(
-    (process, options): (Process, ProcessOptions),
+    process: &Process,
     directory: &Path,
     pace: u64,
 ) -> Result<(Progress, Option<String>), CliError> {
     let mut backup = Backup::create(directory, &process.cluster.name, process.cluster.shards)?;
     let progress = runtime()?.block_on(async {
-        let remote = by_secret::reach(process, &options).await?;
+        let remote = by_secret::reach(process).await?;
         let shards = remote.client().status().shards.len();
         let bar = progress::bar("backing up", shards as u64, "shards");
         tokio::spawn(follow(backup.progress(), move |done| {
@@ -115,13 +115,13 @@ fn write_files(
 
 /// Like [`write_files`], into an object store.
 fn upload(
-    (process, options): (Process, ProcessOptions),
+    process: &Process,
     location: Location,
     pace: u64,
 ) -> Result<(Progress, Option<String>), CliError> {
     let (name, store) = (process.cluster.name.clone(), ObjectStorage::new(location, Retries::Many));
     let runtime = runtime()?;
-    let remote = runtime.block_on(by_secret::reach(process, &options))?;
+    let remote = runtime.block_on(by_secret::reach(process))?;
     let upload =
         until_names_hold(async || backup::upload(remote.client(), &name, &store, pace).await);
     let uploaded = progress::spin("backing up", || runtime.block_on(upload));
@@ -131,21 +131,18 @@ fn upload(
 }
 
 pub(super) fn recover(args: &RecoverArgs) -> Result<(), CliError> {
-    let (process, _) = load(&args.config)?;
+    let process = load(&args.config)?;
     let Some(node) = process.node else {
         return Err(CliError::Message(format!("{} has no [node]", args.config.display())));
     };
-    let config = NodeConfig {
-        cluster: process.cluster.name,
-        id: node.id,
-        data_dir: node.data_dir,
-        peers: process.cluster.peers,
-        shards: process.cluster.shards,
-        secret: process.cluster.secret,
-        tls: None,
-        first_policy: None,
-        homes: Vec::new(),
-    };
+    let config = NodeConfig::new(
+        process.cluster.name,
+        node.id,
+        node.data_dir,
+        process.cluster.peers,
+        process.cluster.shards,
+        process.cluster.secret,
+    );
     let target = Target::of(&args.directory)?;
     let directory = target.require_files("the output of `recover`")?;
     let opened = args.coverage.open_source(&target, Some(&config.data_dir))?;
@@ -172,12 +169,12 @@ pub(super) async fn follow(mut updates: watch::Receiver<Progress>, show: impl Fn
     }
 }
 
-pub(super) fn load(config: &Path) -> Result<(Process, ProcessOptions), CliError> {
-    let (process, options, mut warnings) = Process::load_with_options(config)?;
+pub(super) fn load(config: &Path) -> Result<Process, CliError> {
+    let (process, mut warnings) = Process::load(config)?;
     // That warning concerns a first start, and would say of a member that it is still waiting.
     warnings.retain(|warning| warning.rule != "not-a-peer");
     print_warnings(&warnings);
-    Ok((process, options))
+    Ok(process)
 }
 
 /// File I/O blocks the runtime, so a second thread keeps the connections alive.

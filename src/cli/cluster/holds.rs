@@ -29,9 +29,9 @@ pub(super) struct EndHoldArgs {
 }
 
 pub(super) fn start_empty(args: &EndHoldArgs) -> Result<(), CliError> {
-    let (process, options) = load(&args.process_file.path()?)?;
+    let process = load(&args.process_file.path()?)?;
     let was_waiting = runtime()?.block_on(async {
-        let remote = by_secret::reach_new(process, &options).await?;
+        let remote = by_secret::reach_new(&process).await?;
         let client = remote.client();
         let result = match client.former_peer().await {
             Some(node) => Err(format!(
@@ -50,11 +50,11 @@ pub(super) fn start_empty(args: &EndHoldArgs) -> Result<(), CliError> {
 }
 
 pub(super) fn accept_lost_keys(args: &EndHoldArgs) -> Result<(), CliError> {
-    let (process, options) = load(&args.process_file.path()?)?;
+    let process = load(&args.process_file.path()?)?;
     let was_waiting = runtime()?.block_on(async {
-        let remote = by_secret::reach(process, &options).await?;
+        let remote = by_secret::reach(&process).await?;
         let client = remote.client();
-        let result = if client.is_outdated() && has_rival(options.backup.clone()).await {
+        let result = if client.is_outdated() && has_rival(process.runtime.backup.clone()).await {
             Err("another cluster is running and backs up to this location, so both would execute \
                  the same keys; stop one of them, and delete its data"
                 .to_owned())

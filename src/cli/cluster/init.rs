@@ -380,11 +380,11 @@ mod tests {
         assert!(run(&args).is_ok());
         for id in 1..=3 {
             let file = folder.path().join(format!("node-{id}.toml"));
-            let (process, options, warnings) = Process::load_with_options(&file).unwrap();
+            let (process, warnings) = Process::load(&file).unwrap();
             assert_eq!(process.cluster.peers[0].region, "eu");
-            assert_eq!(Vec::from_iter(options.network.zones.values()), ["eu-1a"]);
+            assert_eq!(Vec::from_iter(process.cluster.zones.values()), ["eu-1a"]);
             assert!(warnings.is_empty(), "{warnings:?}");
-            assert!(options.encrypts());
+            assert!(process.runtime.encrypts());
             assert_eq!((process.cluster.shards, process.cluster.peers.len()), (3, 3));
             assert_eq!(process.node.unwrap().id.0, id);
         }

@@ -26,7 +26,7 @@ pub(super) struct PrepareArgs {
 }
 
 pub(super) fn run(args: &PrepareArgs) -> Result<(), CliError> {
-    let (process, options) = load(&args.config)?;
+    let process = load(&args.config)?;
     let node = process.node.as_ref().ok_or("it has no [node]").map_err(failed(&args.config))?;
     refuse_unexpanded(&node.data_dir)?;
     let dir = std::path::absolute(&node.data_dir).map_err(failed(&node.data_dir))?;
@@ -37,7 +37,7 @@ pub(super) fn run(args: &PrepareArgs) -> Result<(), CliError> {
 
     let config = fs::metadata(&args.config).map_err(failed(&args.config))?;
     let owner = Some(&config).filter(|it| geteuid().is_root() && it.uid() != 0);
-    if let Some(Location::Directory(backup)) = &options.backup
+    if let Some(Location::Directory(backup)) = &process.runtime.backup
         && let Err(error) = prepare_backup(backup, owner)
     {
         // A new cluster would wait for the directory, whereas a running one serves without it.

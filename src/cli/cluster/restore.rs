@@ -19,7 +19,7 @@ use crate::cli::toml_text::escapable;
 use crate::cli::{CliError, by_secret, folder, print_warnings, progress, read_text};
 use crate::config::keyring::FROM_VARIABLE;
 use crate::config::keyring::Keyring;
-use crate::config::{ConfigError, Diagnostic, Policy, Process, ProcessOptions};
+use crate::config::{ConfigError, Diagnostic, Policy, Process, RuntimeSettings};
 use crate::service::audit::{Ending, Entry};
 use crate::service::backend::Store;
 use crate::service::encryption::KeyCheck;
@@ -99,7 +99,7 @@ struct Report {
 }
 
 pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
-    let (process, options) = load(&args.process_file.path()?)?;
+    let process = load(&args.process_file.path()?)?;
     let target = Target::of(&args.location)?;
     let data_dir = process.node.as_ref().map(|node| node.data_dir.as_path());
     let opened_source = args.coverage.open_source(&target, data_dir)?;
@@ -114,7 +114,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
         show_policy(&document);
         return Ok(());
     }
-    let mut keys = KeyCheck::new(keyring(&options)?);
+    let mut keys = KeyCheck::new(keyring(&process.runtime)?);
     let stored = (&document, &coverage.namings.former[..]);
     let (choice, active) = choose_policy(args, stored, &mut keys)?;
     coverage.check_keys(backup, source, &mut keys)?;
@@ -124,9 +124,9 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
         PolicyChoice::Unspecified | PolicyChoice::Backup => None,
     };
     let usable = args.coverage.require_all_shards(&coverage);
-    let mut usable = usable.and_then(|()| require_keys(args, &keys, &options));
+    let mut usable = usable.and_then(|()| require_keys(args, &keys, &process.runtime));
     if args.check && usable.is_ok() {
-        let (regions, folder) = (regions(&process, &options), folder(&args.process_file.path()?));
+        let (regions, folder) = (regions(&process), folder(&args.process_file.path()?));
         let check = PolicyCheck::new(&document, &coverage.namings, &choice, &regions, &folder);
         usable = require_epoch(args, backup, source)
             .and_then(|()| check_policy(args, check?, &coverage, backup, source));
@@ -140,7 +140,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
         return usable;
     }
     let progress = runtime()?.block_on(async {
-        let remote = by_secret::reach_new(process, &options).await?;
+        let remote = by_secret::reach_new(&process).await?;
         let restored = apply(args, remote.client(), backup, &document, choice, &mut report).await;
         report.quarantine.refine(remote.client()).await;
         remote.stop().await;
@@ -183,9 +183,9 @@ fn require_epoch(
 }
 
 /// The regions of the cluster that a process file would create.
-fn regions(process: &Process, options: &ProcessOptions) -> Regions {
+fn regions(process: &Process) -> Regions {
     let nodes = process.cluster.peers.iter().map(|peer| (peer.id, peer.region.as_str()));
-    Regions::new(nodes, &options.network.zones)
+    Regions::new(nodes, &process.cluster.zones)
 }
 
 fn check_policy(
@@ -206,8 +206,8 @@ fn check_policy(
     Ok(check.finish()?)
 }
 
-fn keyring(options: &ProcessOptions) -> Result<Option<Keyring>, CliError> {
-    let Some(file) = options.encryption.as_ref().map(|it| &it.key_file) else { return Ok(None) };
+fn keyring(runtime: &RuntimeSettings) -> Result<Option<Keyring>, CliError> {
+    let Some(file) = runtime.encryption.as_ref().map(|it| &it.key_file) else { return Ok(None) };
     let failed = |error| CliError::Message(format!("{}: {error}", file.display()));
     Keyring::read(file).map(Some).map_err(failed)
 }
@@ -254,13 +254,13 @@ fn parse_replacement(file: &Path, place: &Path, text: &str) -> Result<Policy, Co
 fn require_keys(
     args: &RestoreArgs,
     keys: &KeyCheck,
-    options: &ProcessOptions,
+    runtime: &RuntimeSettings,
 ) -> Result<(), CliError> {
     let missing: Vec<_> = keys.needed().filter(|it| it.is_missing).map(|it| it.id).collect();
     let missing: Vec<_> = missing.iter().map(ToString::to_string).collect();
     let loses_names = !keys.unreadable_constants().is_empty();
     let (problem, remedy) = if !missing.is_empty() {
-        let remedy = match &options.encryption {
+        let remedy = match &runtime.encryption {
             Some(settings) => {
                 let source = settings.key_file.display().to_string();
                 // Without the prefix, a value that has leaked would admit nodes again.

@@ -2,27 +2,28 @@
 
 use std::collections::BTreeMap;
 
+use http::Uri;
 use serde_json::Value;
 
 use crate::cli::CliError;
 use crate::cli::setting::setting;
 use crate::config::process::edge::EdgeSettings;
-use crate::config::{GatewaySettings, ProcessOptions, Severity};
+use crate::config::{GatewaySettings, RuntimeSettings, Severity};
 
 /// The arguments become a process file, so that the same rules validate both.
 pub(super) fn apply(
     arguments: &[String],
+    upstream: &Uri,
     gateway: GatewaySettings,
-    options: ProcessOptions,
 ) -> Result<EdgeSettings, CliError> {
     if arguments.is_empty() {
-        return Ok(EdgeSettings { gateway, options });
+        return Ok(EdgeSettings { gateway, runtime: RuntimeSettings::default() });
     }
     let invalid = |error: String| CliError::Message(format!("--set: {error}"));
 
     let fixed = [
         ("gateway.listen", gateway.listen.to_string()),
-        ("gateway.upstream", gateway.upstream.to_string()),
+        ("gateway.upstream", upstream.to_string()),
         ("gateway.region", gateway.region),
     ];
     let fixed = fixed.map(|(name, value)| (name.to_owned(), Value::from(value).to_string()));
@@ -38,7 +39,7 @@ pub(super) fn apply(
     }
 
     let lines = Vec::from_iter(settings.iter().map(|(name, value)| format!("{name} = {value}")));
-    let (edge, warnings) = EdgeSettings::parse(&lines.join("\n"), options).map_err(|refused| {
+    let (edge, warnings) = EdgeSettings::parse(&lines.join("\n")).map_err(|refused| {
         let errors = refused.findings.into_iter().filter(|found| found.severity == Severity::Error);
         invalid(Vec::from_iter(errors.map(|error| error.message)).join("; "))
     })?;

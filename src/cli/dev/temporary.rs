@@ -61,12 +61,12 @@ impl TemporaryCluster {
         let policy = Arc::new(Policy::parse(file, &text)?.0);
         let first = InitialPolicy::of(&policy, text);
 
-        let memory = MemoryPlan::apply(None, &super::options());
+        let memory = MemoryPlan::apply(None, None, &Default::default());
         let limits = ConnectionLimits::for_process(Workload::Dev { nodes: 1 }, &memory)?;
         let (edge, stop) = shutdown::channel();
         let mut context = context(folder(file), telemetry::metrics()?, stop, memory, limits);
         context.encryption = keys;
-        Arc::make_mut(&mut context.options).reconciler = reconciler;
+        Arc::make_mut(&mut context.runtime).reconciler = reconciler;
         let ports = vec![NodePorts { peers: listen()?.0, api: listen()?.0 }];
         let nodes = start_nodes(plans(directory.path(), ports, &first)?, &context)?;
         let cluster = Self { policy, context, nodes, edge, directory };

@@ -83,7 +83,7 @@ fn requests_stay_within_their_allocation_budget() {
     let policy = Policy::parse(Path::new("dev.toml"), POLICY).unwrap().0;
     let plans = plans(dir.path(), nodes, &InitialPolicy::of(&policy, POLICY.into())).unwrap();
     let (edge, stop) = shutdown::channel();
-    let memory = MemoryPlan::apply(None, &super::options());
+    let memory = MemoryPlan::apply(None, None, &Default::default());
     let limits = ConnectionLimits::for_process(Workload::Dev { nodes: 1 }, &memory).unwrap();
     let context = context(PathBuf::new(), recorder.handle(), stop, memory, limits);
     let nodes = start_nodes(plans, &context).unwrap();

@@ -7,16 +7,16 @@ use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use crate::cli::{CliError, may_form_cluster};
-use crate::config::{Process, ProcessOptions};
+use crate::config::Process;
 use crate::net::object_storage::{Location, ObjectStorage, Retries};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Refuses a founding node that has a backup location but no key. The successor of a cluster
 /// without a key may start, because a restore must need nothing that the lost cluster lacked.
-pub(super) fn require(process: &Process, options: &ProcessOptions) -> Result<(), CliError> {
-    let Some(location) = &options.backup else { return Ok(()) };
-    if options.encrypts() || !may_form_cluster(process) {
+pub(super) fn require(process: &Process) -> Result<(), CliError> {
+    let Some(location) = &process.runtime.backup else { return Ok(()) };
+    if process.runtime.encrypts() || !may_form_cluster(process) {
         return Ok(());
     }
 

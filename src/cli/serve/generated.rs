@@ -63,15 +63,14 @@ pub(super) fn prepare(node: &NodeOptions, policy: Option<PathBuf>) -> Result<Set
     let (peers, peer_listen) = bind_peers(node, &dir)?;
     let listen = gateway_address(node, &dir)?;
     dir.write(PROCESS_FILE, &process_file(node, &dir, listen, peer_listen, !key_ids.is_empty())?)?;
-    let (process, mut options, warnings) = Process::load_with_options(&dir.path(PROCESS_FILE))
-        .map_err(|refused| {
-            let errors = refused.findings.into_iter().filter(|it| it.severity == Severity::Error);
-            CliError::Message(Vec::from_iter(errors.map(|it| it.message)).join("; "))
-        })?;
+    let (mut process, warnings) = Process::load(&dir.path(PROCESS_FILE)).map_err(|refused| {
+        let errors = refused.findings.into_iter().filter(|it| it.severity == Severity::Error);
+        CliError::Message(Vec::from_iter(errors.map(|it| it.message)).join("; "))
+    })?;
     for warning in warnings.iter().filter(|it| it.rule != "not-a-peer") {
         tracing::warn!("{}", warning.message);
     }
-    if policy.stores_requests() && options.encryption.is_none() {
+    if policy.stores_requests() && process.runtime.encryption.is_none() {
         return Err(CliError::Message(format!(
             "resume_for stores requests encrypted; {SET_SECRET}"
         )));
@@ -80,20 +79,22 @@ pub(super) fn prepare(node: &NodeOptions, policy: Option<PathBuf>) -> Result<Set
     let both = (listen != node.listen).then(|| bind_both_families(listen).ok()).flatten();
     let gateway = both.map_or_else(|| bind(node.listen, "--listen or PORT"), Ok)?;
     dir.publish_api(api.local_addr().unwrap_or(node.api_listen))?;
-    options.startup_wait = STARTUP_WAIT;
-    options.advertised.clone_from(&node.advertise);
-    options.local_admin = Some(Sha256::digest(dir.secret(ADMIN_TOKEN)?).into());
+    process.runtime.startup_wait = STARTUP_WAIT;
+    if let Some(settings) = &mut process.node {
+        settings.advertised.clone_from(&node.advertise);
+    }
+    process.runtime.local_admin = Some(Sha256::digest(dir.secret(ADMIN_TOKEN)?).into());
     // A node that may await a restore or its admission leaves this to `Deployment::remember_key`.
     let may_wait = (node.backup.is_some() || node.join.is_some()) && dir.read(KEY_ID)?.is_none();
     if let Some(id) = key_ids.first().filter(|_| !may_wait) {
         dir.write(KEY_ID, id)?;
     }
-    describe(node, &dir, options.encryption.is_some());
+    describe(node, &dir, process.runtime.encryption.is_some());
     let folder = file.as_deref().map(folder).unwrap_or_default();
     let deployment = Deployment::new(dir, &text, file.is_some(), key_ids.first().cloned())?;
     let edits = Edits::BeforeServing(deployment);
     let first = Some(InitialPolicy::of(&policy, text));
-    Ok(Setup { process, options, first, folder, peers, api, gateway: Some(gateway), edits })
+    Ok(Setup { process, first, folder, peers, api, gateway: Some(gateway), edits })
 }
 
 /// `--listen`, or else the default of this directory.

@@ -118,7 +118,7 @@ impl Session<'_> {
     }
 
     fn list_renewed_cookies(&mut self) {
-        let sources = self.rig.template.policy.auth_options.delegated_sources();
+        let sources = self.rig.template.policy.auth.delegated_sources();
         let mut names = self.clean.attempt.cookies.clone();
         names.retain(|name| may_hold_credential(sources, name.as_bytes()));
         if !names.is_empty() {

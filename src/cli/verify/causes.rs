@@ -24,7 +24,7 @@ impl Baseline {
         if attempt.step(&step.name).state == "failed" && is_short && hides_timeout {
             return Some(advice::ALL_FINAL);
         }
-        let is_success = attempt.status < 400 && self.settings.protocol == Protocol::Http;
+        let is_success = attempt.status < 400 && self.settings.protocol() == Protocol::Http;
         // 202 says only that the request will go on, which is true.
         let claims_outcome = (is_success && attempt.status != 202) || attempt.status == 402;
         (claims_outcome && !attempt.is_finished()).then_some(advice::SWALLOWED)
@@ -51,7 +51,7 @@ impl Baseline {
                 advice::LOOKUP_MISSES_PART
             }
             _ if !has_journal && trace.is_released => advice::LOOKUP_MISSES,
-            _ if self.settings.resume.is_none() => advice::TAKEOVER,
+            _ if self.settings.resume().is_none() => advice::TAKEOVER,
             _ if !has_journal => advice::NO_JOURNAL,
             Scenario::Interrupt(Point::Inside, step) if is_own => match step.kind.as_str() {
                 "transaction" => advice::OTHER_TRANSACTION,
@@ -72,7 +72,7 @@ impl Baseline {
         let advice = match scenario {
             _ if last.marker == Some(Marker::WrongDatabase) => advice::WRONG_DATABASE,
             _ if scenario.kills() && last.status >= 400 => advice::LEFT_BEHIND,
-            _ if self.settings.resume.is_none() => advice::TAKEOVER,
+            _ if self.settings.resume().is_none() => advice::TAKEOVER,
             _ if !last.has_begun() => advice::BEFORE_JOURNAL,
             Scenario::Interrupt(Point::Inside, step) if step.name == last.report.step => {
                 not_repeatable(step)

@@ -17,7 +17,7 @@ const DENIALS: [StatusCode; 3] =
 impl Session<'_> {
     /// `recovers` tells whether a request of unknown outcome goes on without an operator.
     pub(super) async fn check_crashes(&mut self, recovers: bool) -> Result<(), CliError> {
-        let has_journal = self.clean.settings.resume.is_some();
+        let has_journal = self.clean.settings.resume().is_some();
         if has_journal {
             self.interrupt_steps().await?;
         }

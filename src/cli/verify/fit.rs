@@ -73,7 +73,7 @@ impl Session<'_> {
     /// Retries as a JSON-RPC client does, so that the gateway sees whether the policy allows it.
     pub(super) async fn retry_with_new_call_id(&mut self) -> Result<(), CliError> {
         let is_call = self.rig.template.sample().is_some_and(|sample| is_json_rpc(sample.body()));
-        if !is_call || self.clean.settings.protocol == Protocol::JsonRpc {
+        if !is_call || self.clean.settings.protocol() == Protocol::JsonRpc {
             return Ok(());
         }
 

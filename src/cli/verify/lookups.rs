@@ -44,7 +44,7 @@ impl Rig<'_> {
                 .detail("found, but it could be another request")
                 .advise(advice::LOOKUP_IS_AMBIGUOUS),
             Ok(Ok(Finding::NotFound))
-                if self.releases() && self.template.settings.resume.is_none() =>
+                if self.releases() && self.template.settings.resume().is_none() =>
             {
                 let line = Line::new(Verdict::Twice).detail("not found, which releases the key");
                 line.fail(advice::LOOKUP_MISSES)
@@ -96,7 +96,7 @@ impl Rig<'_> {
     /// The line of a payment whose lookup may be blind to a charge, if no scenario can show that.
     pub(super) fn untested_charge(&self) -> Option<Line> {
         let settings = &self.template.settings;
-        let relies_on_lookup = settings.money && self.releases() && settings.resume.is_none();
+        let relies_on_lookup = settings.money && self.releases() && settings.resume().is_none();
         if !relies_on_lookup || !self.providers.ports.is_empty() {
             return None;
         }
@@ -121,7 +121,7 @@ impl Rig<'_> {
         let cluster = &self.cluster;
         let deadline = Instant::now() + wait;
         loop {
-            let settings = &cluster.context.options.reconciler;
+            let settings = &cluster.context.runtime.reconciler;
             let finding = try_lookup(&cluster.policy, settings, name, generation).await?;
             if is_hit(&finding) || Instant::now() >= deadline {
                 return Ok(finding);

@@ -28,7 +28,7 @@ const ERROR_WAIT: Duration = Duration::from_secs(5);
 impl Session<'_> {
     pub(super) async fn check_proxy(&mut self) -> Result<(), CliError> {
         // With a journal, the marker decides, and not the status.
-        let has_journal = self.clean.settings.resume.is_some();
+        let has_journal = self.clean.settings.resume().is_some();
         if self.rig.args.run.is_none() || has_journal || self.clean.is_refused() {
             return Ok(());
         }

@@ -269,7 +269,7 @@ impl Rig<'_> {
     /// Whether a client would retry after this response from the API, and might get another one.
     fn invites_retry(&self, response: &Response<Bytes>, trace: &Trace) -> bool {
         let is_temporary = matches!(response.status().as_u16(), 408 | 409 | 425 | 429 | 500..);
-        let is_redelivered = self.template.settings.webhook && !response.status().is_success();
+        let is_redelivered = self.template.settings.is_webhook() && !response.status().is_success();
         let is_denial = trace.retries_denial && matches!(response.status().as_u16(), 401 | 403);
         (is_temporary || is_redelivered || is_denial)
             && !response.headers().contains_key(REPLAYED)

@@ -73,9 +73,9 @@ impl Baseline {
 
     /// Whether the policy can send a request again after an unknown outcome.
     pub(super) fn may_run_again(&self) -> bool {
-        self.settings.resume.is_some()
+        self.settings.resume().is_some()
             || self.settings.reconcile.is_some()
-            || matches!(self.settings.on_unknown, OnUnknown::Takeover { .. })
+            || matches!(self.settings.on_unknown.stored(), OnUnknown::Takeover { .. })
     }
 
     pub(super) fn compare(&self, scenario: &Scenario, trace: &Trace) -> Line {
@@ -189,7 +189,7 @@ impl Baseline {
             return match (&last.marker, blocked(scenario, &last)) {
                 (_, Some(advice)) => stuck.fail(advice),
                 (Some(Marker::Blocked), None) => waits.advise(advice::CALL_ONCE),
-                _ if self.settings.resume.is_some() || self.settings.reconcile.is_some() => waits,
+                _ if self.settings.resume().is_some() || self.settings.reconcile.is_some() => waits,
                 _ => waits.advise(advice::FAILS_CLOSED),
             };
         }

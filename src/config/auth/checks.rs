@@ -4,7 +4,7 @@ use cluster::Quota;
 use http::HeaderName;
 use http::header::AUTHORIZATION;
 
-use super::options::Passthrough;
+use super::settings::Passthrough;
 use crate::config::operation::callers::CallerKind;
 use crate::config::syntax::section::Section;
 use crate::config::{
@@ -21,12 +21,10 @@ pub(in crate::config) fn check(root: &Section<'_>, policy: &Policy) {
     tenants(root, policy);
     reserved_credentials(root, policy);
     stored_credentials(root, policy);
-    let auth = &policy.auth_options;
+    let auth = &policy.auth;
     let mut operations = policy.with_unlisted();
-    if let Some(name) = &auth.trusted_caller
-        && operations.any(|it| {
-            it.headers.contains(name) || it.view.scope_by.contains(&Field::Header(name.clone()))
-        })
+    if let Some(name) = auth.trusted_caller()
+        && operations.any(|it| it.headers.contains(name) || it.scopes_by_header(name))
     {
         let message = format!("\"caller_header\" ({name}) cannot be a key or \"scope_by\" header");
         root.findings.error(&root.place("auth"), "forbidden-header", message);
@@ -47,10 +45,10 @@ pub(in crate::config) fn check(root: &Section<'_>, policy: &Policy) {
 
 /// Warns that a refreshed token names another caller, who cannot resume the request.
 fn resumed_callers(root: &Section<'_>, policy: &Policy) {
-    if policy.auth_options.rotation().is_none_or(|it| it == Rotation::Stable) {
+    if policy.auth.rotation().is_none_or(|it| it == Rotation::Stable) {
         return;
     }
-    for operation in authenticated(policy).filter(|it| it.resume.is_some()) {
+    for operation in authenticated(policy).filter(|it| it.resume().is_some()) {
         let message = format!(
             "{}: a retry with a refreshed credential counts as another caller, and cannot resume \
              the request; identify callers with [auth.forward] or [auth.jwt]",
@@ -69,7 +67,7 @@ fn label(operation: &OperationSettings) -> String {
 
 /// Rejects settings that would copy a credential into records, which every admin can read.
 fn stored_credentials(root: &Section<'_>, policy: &Policy) {
-    let auth = &policy.auth_options;
+    let auth = &policy.auth;
     let secret = policy.auth.trusted_header.as_ref().and_then(|it| it.secret.as_ref());
     let is_configured = |name: &&HeaderName| {
         auth.delegated_sources().contains(&CredentialSource::Header(name.to_string()))
@@ -85,7 +83,10 @@ fn stored_credentials(root: &Section<'_>, policy: &Policy) {
         let references = operation.references.iter().filter_map(|it| it.field.field());
         for (setting, name) in [
             ("headers", operation.headers.iter().find(is_configured)),
-            ("scope_by", operation.view.scope_by.iter().filter_map(header).find(is_configured)),
+            (
+                "scope_by",
+                operation.scope_by.iter().filter_map(|it| it.header()).find(is_configured),
+            ),
             ("references", references.filter_map(header).find(is_credential)),
         ] {
             let Some(name) = name else { continue };
@@ -105,7 +106,7 @@ fn header(field: &Field) -> Option<&HeaderName> {
 /// Refuses a proxy that does not name its users, unless `isolate` says that they share their keys.
 /// Under a stored policy, their credentials are compared instead.
 fn unnamed_users(root: &Section<'_>, policy: &Policy) {
-    if policy.auth.trusted_header.is_none() || policy.auth_options.trusted_caller.is_some() {
+    if policy.auth.trusted_header.is_none() || policy.auth.trusted_caller().is_some() {
         return;
     }
     let Some(operation) = authenticated(policy).find(|it| !it.callers.shares_keys) else { return };
@@ -120,7 +121,7 @@ fn unnamed_users(root: &Section<'_>, policy: &Policy) {
 /// Named callers have separate keys by default, so an explicit `isolate = "tenant"` weakens them.
 fn shared_named_callers(root: &Section<'_>, policy: &Policy) {
     let sharing = authenticated(policy).find(|it| it.callers.shares_keys);
-    if let Some(operation) = sharing.filter(|_| policy.auth_options.names_callers()) {
+    if let Some(operation) = sharing.filter(|_| policy.auth.names_callers()) {
         let message = format!(
             "{}: with isolate = \"tenant\", the users that a proxy or an endpoint names share \
              keys and can replay each other's responses; remove \"isolate\" to separate them",
@@ -134,7 +135,7 @@ fn shared_named_callers(root: &Section<'_>, policy: &Policy) {
 fn changing_credentials(root: &Section<'_>, policy: &Policy) {
     const REMEDY: &str = "use credentials = \"rotating\" or [auth.forward]";
     let warn = |rule, message| root.findings.warn(&root.place("auth"), rule, message);
-    let auth = &policy.auth_options;
+    let auth = &policy.auth;
     let reads_cookies = auth.delegated_sources().iter().any(CredentialSource::is_cookie);
     if reads_cookies && auth.rotation() == Some(Rotation::Stable) {
         let message = format!(
@@ -146,7 +147,7 @@ fn changing_credentials(root: &Section<'_>, policy: &Policy) {
     let is_stable = auth.rotation().is_some_and(|it| it != Rotation::Rotating);
     for operation in authenticated(policy) {
         let label = label(operation);
-        if is_stable && !operation.natural_key.is_empty() {
+        if is_stable && !operation.keys.natural.is_empty() {
             let message = format!(
                 "{label}: each stable passthrough credential has its own keys, so one \
                  \"natural_key\" executes once per credential; use credentials = \"rotating\""
@@ -158,7 +159,7 @@ fn changing_credentials(root: &Section<'_>, policy: &Policy) {
 
 /// Refuses guests whose keys are separate from those that they have with a session cookie.
 fn guests_beside_passthrough(root: &Section<'_>, policy: &Policy) {
-    let Some(passthrough) = &policy.auth_options.passthrough else { return };
+    let Some(passthrough) = &policy.auth.passthrough else { return };
     if !passthrough.from.iter().any(CredentialSource::is_cookie) {
         return;
     }
@@ -182,7 +183,7 @@ fn guests_beside_passthrough(root: &Section<'_>, policy: &Policy) {
 ///
 /// The other modes declare that a retry has the same credential, which covers API keys too.
 fn api_keys_beside_passthrough(root: &Section<'_>, policy: &Policy) {
-    let auth = &policy.auth_options;
+    let auth = &policy.auth;
     let Some(passthrough) = &auth.passthrough else { return };
     let accepts_unlisted_key = |source: &CredentialSource| match source {
         CredentialSource::Header(name) => {
@@ -255,7 +256,7 @@ fn reserved_credentials(root: &Section<'_>, policy: &Policy) {
     let has_anonymous = options.any(|callers| callers.tenant.is_some());
     for credential in policy.tenants.iter().flat_map(|tenant| &tenant.credentials) {
         let name = &credential.name;
-        if CallerKind::of(name, &policy.auth_options, has_anonymous) != CallerKind::Verified {
+        if CallerKind::of(name, &policy.auth, has_anonymous) != CallerKind::Verified {
             let message = format!("the credential name \"{name}\" is reserved; rename it");
             root.findings.error(&root.place("tenant"), "wrong-value", message);
         }

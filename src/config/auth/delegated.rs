@@ -7,7 +7,7 @@ use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderName, Uri};
 use protocol::Millis;
 
-use super::options::{
+use super::settings::{
     CredentialSource, Endpoint, ForwardAuth, ForwardCaller, ForwardTarget, ForwardTenant,
     Passthrough, Rotation,
 };

@@ -1,7 +1,7 @@
 //! Reads `[sso]`: the OpenID Connect provider of admins.
 
-use super::options::{AuthOptions, Endpoint, JwtOptions};
-use super::{AuthSettings, JwtSettings, delegated, if_set, optional, text};
+use super::settings::{AuthSettings, Endpoint, JwtSettings};
+use super::{delegated, if_set, optional, text};
 use crate::config::syntax::section::Section;
 
 /// Starts the name of every user of the provider, and of no other admin.
@@ -27,16 +27,13 @@ pub(crate) struct SsoSettings {
 /// Returns `Some(None)` if the table is absent and `None` if it is invalid.
 pub(in crate::config) fn read(
     root: &Section<'_>,
-    auth: Option<&(AuthSettings, AuthOptions)>,
+    auth: Option<&AuthSettings>,
 ) -> Option<Option<SsoSettings>> {
-    let jwt = auth.and_then(|(settings, options)| Some((settings.jwt.as_ref()?, &options.jwt)));
+    let jwt = auth.and_then(|auth| auth.jwt.as_ref());
     optional(root, "sso", |section| settings(section, jwt))
 }
 
-fn settings(
-    section: &Section<'_>,
-    jwt: Option<(&JwtSettings, &JwtOptions)>,
-) -> Option<SsoSettings> {
+fn settings(section: &Section<'_>, jwt: Option<&JwtSettings>) -> Option<SsoSettings> {
     let endpoint = delegated::endpoint(section, "issuer");
     let client_id = text(section, "client_id");
     let audience = if_set(section, "audience", text);
@@ -47,10 +44,8 @@ fn settings(
     if issuer.contains(['?', '#', '{']) || issuer.contains("/.well-known/") {
         section.wrong_value("issuer", "must be exactly the \"iss\" of the provider's tokens");
     }
-    let tenant_audiences = match jwt.filter(|(settings, _)| settings.is_issuer(issuer)) {
-        Some((settings, options)) => options.audiences(settings).map(str::to_owned).collect(),
-        None => Vec::new(),
-    };
+    let same_issuer = jwt.filter(|jwt| jwt.is_issuer(issuer));
+    let tenant_audiences = same_issuer.map(|jwt| jwt.audiences.clone()).unwrap_or_default();
     for own in client_id.iter().chain(&audience) {
         if tenant_audiences.contains(&own.value) {
             let message = "this is also the \"audience\" of [auth.jwt], so tenants' tokens would \

@@ -48,9 +48,11 @@ fn trusted(name: &str, secret_header: &str) -> String {
 #[test]
 fn an_issuer_is_read_with_its_keys_beside_the_policy() {
     let read = policy(&jwt("jwks_file = \"jwks.json\"")).unwrap().auth.jwt.unwrap();
-    assert_eq!((read.issuer.as_str(), read.audience.as_str()), ("https://id.example", "payments"));
-    assert_eq!(read.tenant_claim, "tid");
-    assert!(read.jwks_file.is_absolute() && read.jwks_file.ends_with("jwks.json"));
+    assert_eq!(read.issuer, "https://id.example");
+    assert_eq!(read.audiences, ["payments"]);
+    assert_eq!(read.tenant, super::JwtTenant::Claim("tid".to_owned()));
+    let super::JwtKeys::File(file) = read.keys else { panic!("{:?}", read.keys) };
+    assert!(file.is_absolute() && file.ends_with("jwks.json"));
     assert_eq!(policy("").unwrap().auth, super::AuthSettings::default());
     assert_eq!(policy("[auth]\n").unwrap().auth, super::AuthSettings::default());
 }
@@ -81,7 +83,7 @@ fn a_trusted_gateway_is_read_with_headers_of_its_own() {
     let read = read.auth.trusted_header.unwrap();
     let secret = read.secret.unwrap();
     assert_eq!((read.name.as_str(), secret.header.as_str()), ("x-tenant", "x-gateway-secret"));
-    assert_eq!(secret.sha256[0], 0xef);
+    assert_eq!(secret.sha256[0][0], 0xef);
     for name in ["Authorization", "Idempotency-Key", "X-Forwarded-For", "Host", "a b", "Via"] {
         assert_refused(&trusted(name, "X-Secret"), 2, "forbidden-header");
         assert_refused(&trusted("X-Tenant", name), 3, "forbidden-header");

@@ -16,8 +16,8 @@ use cluster::meta::PolicyDocument;
 use super::document::{ApiKeyChange, HomeChange};
 use super::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory};
 use crate::config::{
-    AuthOptions, FALLBACK_KEY_HEADER, ForwardTenant, Mode, Operation, OperationSettings, Policy,
-    Protect, Route, RouteMatch, TenantBlocks,
+    AuthSettings, FALLBACK_KEY_HEADER, ForwardTenant, JwtSettings, Mode, OperationSettings, Policy,
+    Protect, Route, RouteMatch, TenantBlocks, TrustedHeader,
 };
 
 /// The replacement of one policy by another.
@@ -58,7 +58,7 @@ impl PolicyChange<'_> {
             boundary: None,
             awaits_barrier: false,
         };
-        let delegates = self.new.auth_options.delegates();
+        let delegates = self.new.auth.delegates();
         // A removed API key is simply refused, unless passthrough or forward auth now accepts it.
         let is_renamed = |key: &ApiKeyChange| delegates || key.after.is_some();
         let is_required = returned
@@ -79,7 +79,7 @@ impl PolicyChange<'_> {
     /// Whether the old policy enforces an operation and the new policy does not. `name` is the
     /// operation's name as records have it.
     pub(crate) fn ends_protection(&self, name: &str) -> bool {
-        let is_enforced = |route: &RouteMatch<'_>| route.operation.mode == Mode::Enforce;
+        let is_enforced = |route: &RouteMatch<'_>| route.settings.mode == Mode::Enforce;
         let old = self.old.named(name).filter(is_enforced);
         old.is_some_and(|old| !self.new.successor(&old).is_some_and(|new| is_enforced(&new)))
     }
@@ -90,7 +90,7 @@ impl PolicyChange<'_> {
             let old = self.old.with_unlisted().find(|old| old.name == new.name);
             !new.is_enforced() && old.is_none_or(OperationSettings::is_enforced)
         };
-        self.old.operations().iter().any(|old| self.ends_protection(&old.name))
+        self.old.listed().any(|old| self.ends_protection(&old.name))
             || self.new.with_unlisted().any(is_newly_unenforced)
             || (self.old.protect, self.new.protect) == (Protect::Keyed, Protect::Listed)
     }
@@ -109,7 +109,7 @@ impl PolicyChange<'_> {
 
     /// Whether the two policies may identify different callers for a request that both accept.
     pub(super) fn changes_callers(&self) -> bool {
-        let delegates = self.new.auth_options.delegates();
+        let delegates = self.new.auth.delegates();
         !identifies_alike(self.old, self.new)
             || self.api_keys().iter().any(|key| delegates || key.after.is_some())
     }
@@ -237,14 +237,14 @@ impl PolicyChange<'_> {
     /// whose requests they take over. The longer retention also applies to existing records.
     fn raised(&self) -> BTreeSet<String> {
         let (old, new) = (self.old, self.new);
-        let listed = old.operations().iter().filter_map(|operation| {
-            Some((operation, new.successor(&old.named(&operation.name)?)?.operation))
+        let listed = old.listed().filter_map(|operation| {
+            Some((operation, new.successor(&old.named(&operation.name)?)?.settings.as_ref()))
         });
         let unlisted = new.with_unlisted().filter(|it| {
             !old.by_name.contains_key(&it.name) || self.shares_name(old.defaults(), it)
         });
         let unlisted = unlisted.filter(|_| old.protect == Protect::Keyed);
-        let pairs = listed.chain(unlisted.map(|successor| (old.unlisted(), &successor.view)));
+        let pairs = listed.chain(unlisted.map(|successor| (old.defaults(), successor)));
         let raised = pairs.filter(|(old, new)| new.retention > old.retention);
         raised.map(|(_, new)| new.name.clone()).collect()
     }
@@ -258,7 +258,7 @@ impl FormerRules {
             rest_routes: policy.rest_routes().next().is_some(),
             merges_spellings: policy.routes.merges_spellings,
             ranks_spellings: policy.routes.ranks_spellings,
-            verifies_long_tokens: !policy.auth_options.skips_long_tokens,
+            verifies_long_tokens: !policy.auth.skips_long_tokens,
             ..Self::default()
         }
     }
@@ -291,46 +291,62 @@ impl NamingHistory {
 /// the same API keys.
 pub(crate) fn identifies_alike(one: &Policy, other: &Policy) -> bool {
     fn settings(policy: &Policy) -> impl PartialEq {
-        let AuthOptions {
+        let AuthSettings {
             jwt,
-            trusted_caller,
-            trusted_secrets: _,
+            trusted_header,
             passthrough,
             forward,
             api_key_header: _,
             rejects_unlisted: _,
             skips_long_tokens,
-        } = &policy.auth_options;
-        let token = policy.auth.jwt.as_ref().map(|it| (&it.issuer, &it.tenant_claim, &jwt.tenant));
-        let proxy = policy.auth.trusted_header.as_ref().map(|it| (&it.name, trusted_caller));
+        } = &policy.auth;
+        let token = jwt.as_ref().map(|jwt| {
+            let JwtSettings {
+                issuer,
+                tenant,
+                audiences: _,
+                has_audience_list: _,
+                keys: _,
+                accepts_id_tokens: _,
+            } = jwt;
+            (issuer, tenant)
+        });
+        let proxy = trusted_header.as_ref().map(|proxy| {
+            let TrustedHeader { name, caller, secret: _, client_names: _ } = proxy;
+            (name, caller)
+        });
         let forward = forward.as_ref().map(|it| (&it.from, &it.tenant, &it.caller));
-        let delegates_tokens = *skips_long_tokens && policy.has_tokens_beside_delegate();
-        (token, delegates_tokens, proxy, passthrough, forward, policy.auth_options.api_key_header())
+        let delegates_tokens = *skips_long_tokens && policy.auth.has_tokens_beside_delegate();
+        (token, delegates_tokens, proxy, passthrough, forward, policy.auth.api_key_header())
     }
     settings(one) == settings(other)
 }
 
 /// Whether `new` gives every request of `old` the same record name and upstream key as `old` did.
 fn names_alike(old: &OperationSettings, new: &OperationSettings) -> bool {
-    identity(old) == identity(new) && views_name_alike(old, new) && settings_name_alike(old, new)
-}
-
-/// The part of [`names_alike`] that compares the fields of the public [`Operation`] view.
-fn views_name_alike(old: &Operation, new: &Operation) -> bool {
-    let Operation {
+    let OperationSettings {
+        // `identity` compares these four.
         name: _,
         route: _,
+        aliases: _,
+        is_exempt: _,
+        // Compared below through its accessor, for which an empty list equals no list.
+        former_names: _,
+        // Of a profile, only the protocol is in no other field.
+        profile: _,
         headers,
+        has_fallback_header,
+        keys,
         key_max,
         quoted_keys,
         idempotent_downstream,
         forward,
         isolate,
         scope,
+        scope_by,
+        callers,
+        service,
         mode,
-        // These mirror settings that `settings_name_alike` compares.
-        natural_key: _,
-        scope_by: _,
         // These affect no name. Either a record stores its own copy, or they do not concern
         // records.
         required: _,
@@ -341,72 +357,54 @@ fn views_name_alike(old: &Operation, new: &Operation) -> bool {
         retention: _,
         retention_min: _,
         fingerprint: _,
+        ignored: _,
         store: _,
         store_headers: _,
+        body_rules: _,
         max_snapshot: _,
         indeterminate_status: _,
-        profile: _,
         echo_key: _,
         style: _,
         replay: _,
-    } = old;
-    headers.iter().all(|header| new.headers.contains(header))
-        && *key_max <= new.key_max
-        && (*quoted_keys, *isolate, *scope) == (new.quoted_keys, new.isolate, new.scope)
-        // Switching from shadow mode to enforcement renames nothing, because imports and workers
-        // already use the enforced names in shadow mode.
-        && (*mode == new.mode || new.mode == Mode::Enforce)
-        // The upstream key must stay the same only if a request may be sent again.
-        && (!idempotent_downstream
-            || (new.idempotent_downstream && forward.derived_key == new.forward.derived_key))
-}
-
-/// The part of [`names_alike`] that compares the settings which the public view lacks.
-fn settings_name_alike(old: &OperationSettings, new: &OperationSettings) -> bool {
-    let OperationSettings {
-        view: _,
-        // `identity` compares these two.
-        aliases: _,
-        is_exempt: _,
-        // Compared below through its accessor, for which an empty list equals no list.
-        former_names: _,
-        keys,
-        has_fallback_header,
-        is_key_scoped,
-        scope_by,
-        callers,
-        service,
-        ignored: _,
         money: _,
-        expiry: _,
         second_approval: _,
-        webhook: _,
-        protocol,
         stream: _,
         timing: _,
         compress: _,
-        body_rules: _,
         echo: _,
         redelivery: _,
         references: _,
         searched_fields: _,
         lacks_references: _,
         reconcile: _,
-        resume: _,
-        lacks_journal: _,
         digest: _,
     } = old;
+
     // An added field takes precedence over the fallback header.
     let keeps_fallback = keys.client == new.keys.client && new.reads_key_in(&FALLBACK_KEY_HEADER);
-    keys.are_kept_by(&new.keys)
+    let finds_key = headers.iter().all(|header| new.headers.contains(header))
         && (!has_fallback_header || keeps_fallback)
-        && old.former_names() == new.former_names()
+        && keys.are_kept_by(&new.keys)
+        && *key_max <= new.key_max
+        && *quoted_keys == new.quoted_keys
         && old.names_by_graphql() == new.names_by_graphql()
         // A protocol with an envelope (JSON-RPC) passes notifications through. Switching to it
         // would miss the records that notifications got under the old protocol.
-        && (protocol.has_envelope() || !new.protocol.has_envelope())
-        && *is_key_scoped == new.is_key_scoped
+        && (old.protocol().has_envelope() || !new.protocol().has_envelope());
+
+    let keeps_scope = (*isolate, *scope) == (new.isolate, new.scope)
         && (scope_by, callers, service) == (&new.scope_by, &new.callers, &new.service)
+        && old.former_names() == new.former_names()
+        // Switching from shadow mode to enforcement renames nothing, because imports and workers
+        // already use the enforced names in shadow mode.
+        && (*mode == new.mode || new.mode == Mode::Enforce);
+
+    // Unless it is scoped, the upstream key must stay the same only if a request may be sent again.
+    let keeps_upstream_key = old.is_key_scoped() == new.is_key_scoped()
+        && (!idempotent_downstream
+            || (new.idempotent_downstream && forward.derives_key() == new.forward.derives_key()));
+
+    identity(old) == identity(new) && finds_key && keeps_scope && keeps_upstream_key
 }
 
 /// Returns a value that is equal for two operations if they have the same name, match the same
@@ -435,9 +433,9 @@ pub(super) fn owned((tenant, credential): &(&str, &str)) -> ApiKeyOwner {
 /// Returns the tenant that passthrough or forward auth gives to unknown credentials. That is `None`
 /// if the policy has neither method, and `Some(None)` if the auth endpoint chooses the tenant.
 fn delegated_tenant(policy: &Policy) -> Option<Option<&str>> {
-    let forwarded = policy.auth_options.forward.as_ref().map(|forward| match &forward.tenant {
+    let forwarded = policy.auth.forward.as_ref().map(|forward| match &forward.tenant {
         ForwardTenant::Fixed(tenant) => Some(&**tenant),
         ForwardTenant::Header(_) => None,
     });
-    forwarded.or(policy.auth_options.passthrough.as_ref().map(|it| Some(&*it.tenant)))
+    forwarded.or(policy.auth.passthrough.as_ref().map(|it| Some(&*it.tenant)))
 }

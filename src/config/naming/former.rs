@@ -255,14 +255,14 @@ impl FormerPolicy {
         let (mut policy, _) = parsed.map_err(|error| format!("former naming {id}: {error}"))?;
         policy.routes.merges_spellings = rules.merges_spellings;
         policy.routes.ranks_spellings = rules.ranks_spellings;
-        policy.auth_options.skips_long_tokens = !rules.verifies_long_tokens;
+        policy.auth.skips_long_tokens = !rules.verifies_long_tokens;
         if !rest_routes {
             policy.disable_rest_routes();
         }
         // A replaced policy only names records. The active policy decides who may call, and how
         // records are encrypted.
         policy.tenants.clear();
-        policy.auth_options.rejects_unlisted = false;
+        policy.auth.rejects_unlisted = false;
         policy.encryption.required_key = active.encryption.required_key;
         policy.naming = active.naming;
         let listed = listed.into_iter().map(|text| (text.clone(), Route::parse(&text).ok()));
@@ -285,7 +285,7 @@ impl FormerPolicy {
         // settings are still needed to derive its upstream key, or to identify an anonymous client.
         let mut routes = self.policy.framework_routes(&route);
         routes.retain(|it| {
-            it.operation.idempotent_downstream || it.settings.callers != route.settings.callers
+            it.settings.idempotent_downstream || it.settings.callers != route.settings.callers
         });
         routes.iter().chain([&route]).filter_map(|it| self.kept_for(it)).collect()
     }
@@ -294,7 +294,7 @@ impl FormerPolicy {
     /// `route`, which was matched under this replaced policy. `None` means that the scheme is not
     /// kept for that route.
     pub(crate) fn kept_for(&self, route: &RouteMatch<'_>) -> Option<&str> {
-        if let Some(name) = self.operations.get(&route.operation.name) {
+        if let Some(name) = self.operations.get(&route.settings.name) {
             return Some(name);
         }
         let request = parse_unlisted(route.name_in_policy());
@@ -312,7 +312,7 @@ impl Policy {
     pub(crate) fn follow_rules_of(&mut self, document: &[u8]) {
         self.routes.merges_spellings = NamingHistory::is_merged(document);
         self.routes.ranks_spellings = NamingHistory::is_ranked(document);
-        self.auth_options.skips_long_tokens = !NamingHistory::verifies_long_tokens(document);
+        self.auth.skips_long_tokens = !NamingHistory::verifies_long_tokens(document);
     }
 
     /// Attaches the previous key schemes that are stored in `document`. File paths in the replaced
@@ -332,7 +332,7 @@ impl Policy {
     /// same method and path, and the third is the end of a chain of `former_names` declarations.
     pub(crate) fn successor<'a>(&'a self, route: &RouteMatch<'_>) -> Option<RouteMatch<'a>> {
         let service = route.service.and_then(|it| self.services.names().get(it).copied());
-        let Some(pattern) = &route.operation.route else {
+        let Some(pattern) = &route.settings.route else {
             let without_service =
                 || self.named(route.name_in_policy()).filter(|_| service.is_none());
             return self.named(&route.name).or_else(without_service);
@@ -375,9 +375,7 @@ impl Policy {
                 && (is_user || it.settings.callers.tenant.is_some())
         };
         match self.framework_routes(&named).into_iter().find(is_stricter) {
-            Some(RouteMatch { operation, settings, .. }) => {
-                RouteMatch { operation, settings, ..named }
-            }
+            Some(RouteMatch { settings, .. }) => RouteMatch { settings, ..named },
             None => named,
         }
     }

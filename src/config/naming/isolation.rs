@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::changes::{owned, owners};
 use super::precedents::may_overlap;
 use super::{ApiKeyOwner, NamingHistory, PolicyChange};
-use crate::config::{Isolate, Operation, OperationSettings, Policy, Route};
+use crate::config::{Isolate, OperationSettings, Policy, Route};
 
 /// The credentials that were added after one previous key scheme was replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,13 +36,18 @@ impl Isolation {
 
     /// Whether a credential is known never to have shared the keys of `operation`, which is an
     /// operation of the active policy. It then must not see this scheme's shared records.
-    pub(crate) fn excludes(&self, tenant: &str, credential: &str, operation: &Operation) -> bool {
+    pub(crate) fn excludes(
+        &self,
+        tenant: &str,
+        credential: &str,
+        operation: &OperationSettings,
+    ) -> bool {
         let mut isolated = self.added.iter().skip(self.sharing(operation));
         isolated.any(|it| it.tenant == tenant && it.credential == credential)
     }
 
     /// Returns how many credentials at the start of `added` have shared the keys of `operation`.
-    fn sharing(&self, operation: &Operation) -> usize {
+    fn sharing(&self, operation: &OperationSettings) -> usize {
         match isolates(operation) {
             true => self.sharing.get(&operation.name).copied().unwrap_or(0),
             false => self.added.len(),
@@ -86,7 +91,7 @@ impl PolicyChange<'_> {
         // If a policy has admitted callers without an API key, assume that any tenant has records.
         let is_any = policies.any(|it| {
             let is_external = it.auth.jwt.is_some() || it.auth.trusted_header.is_some();
-            is_external || it.auth_options.delegates() || !it.unverified_tenants().is_empty()
+            is_external || it.auth.delegates() || !it.unverified_tenants().is_empty()
         });
         let added = after.difference(&before);
         added.filter(|(tenant, _)| is_any || tenants.contains(&Some(*tenant))).map(owned).collect()
@@ -123,6 +128,6 @@ fn routes<'a>(
     policy.with_unlisted().map(|it| (it, shape(it), !known.contains(&requests(it)))).collect()
 }
 
-fn isolates(operation: &Operation) -> bool {
+fn isolates(operation: &OperationSettings) -> bool {
     operation.isolate == Isolate::Credential
 }

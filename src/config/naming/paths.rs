@@ -48,7 +48,7 @@ impl FormerPolicy {
         }
         let route = active.matching_in(service, method, sent);
         let canonical = route.path.as_deref().unwrap_or(sent);
-        let spell = |to: &Route| route.operation.route.as_ref()?.respell(canonical, to, true);
+        let spell = |to: &Route| route.settings.route.as_ref()?.respell(canonical, to, true);
         let aliases = route.settings.aliases.iter().filter_map(spell);
         let is_same = |path: &String| active.is_same_path(service, method, sent, path);
         let mut paths = Vec::new();

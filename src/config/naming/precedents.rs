@@ -77,7 +77,7 @@ impl Precedents {
     /// Returns the precedents if `active` has been the only policy.
     pub(crate) fn new(active: &Policy) -> Self {
         let own = |operation: &OperationSettings| Precedent {
-            keeps_journal: operation.resume.is_some() && operation.is_enforced(),
+            keeps_journal: operation.resume().is_some() && operation.is_enforced(),
             keeps_key: true,
             lookup: LookupReach::Complete,
             drain: drain(operation),
@@ -123,8 +123,8 @@ impl Precedents {
             let Some((old, precedent)) = old.zip(self.0.get_mut(&new.name)) else { continue };
             precedent.drain = precedent.drain.max(drain(old));
             precedent.note_shared_tenants(change.old, old, Timestamp::ZERO);
-            precedent.keeps_journal &= old.resume.is_some() && old.name == new.name;
-            if !old.forwards_key_like(new) || (new.is_key_scoped && old.name != new.name) {
+            precedent.keeps_journal &= old.resume().is_some() && old.name == new.name;
+            if !old.forwards_key_like(new) || (new.is_key_scoped() && old.name != new.name) {
                 precedent.keeps_key = false;
                 precedent.lookup = precedent.lookup.max(LookupReach::MayMiss);
             }
@@ -161,14 +161,14 @@ impl Comparison<'_> {
             && old.is_enforced()
             && !self.renamed.contains(&old.name);
         // A scoped key is derived from the record's name, so it changes with that name.
-        let same_key = old.forwards_key_like(new) && (same_name || !new.is_key_scoped);
+        let same_key = old.forwards_key_like(new) && (same_name || !new.is_key_scoped());
         let same_account = same_caller
             && (&before.services, &old.service) == (&after.services, &new.service)
             && old.forward.tenant_header == new.forward.tenant_header
             && old.forward.authorization == new.forward.authorization;
         precedent.drain = precedent.drain.max(drain(old));
         precedent.retention = precedent.retention.max(old.retention);
-        precedent.keeps_journal &= same_name && old.resume.is_some();
+        precedent.keeps_journal &= same_name && old.resume().is_some();
         precedent.keeps_key &= same_key && same_account;
 
         let Some(lookup) = &new.reconcile else { return };

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 use super::changes::owners;
 use super::{PolicyChange, identifies_alike};
-use crate::config::{CredentialSource, ForwardTenant, OperationSettings, Policy};
+use crate::config::{CredentialSource, ForwardTenant, JwtTenant, OperationSettings, Policy};
 
 /// Where a policy gets a caller's tenant from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -150,8 +150,7 @@ impl<'a> PolicyChange<'a> {
         let old_keys = owners(self.old);
         let new_keys = owners(self.new);
         let is_revocation = identifies_alike(self.old, self.new);
-        let changes_header =
-            self.old.auth_options.api_key_header() != self.new.auth_options.api_key_header();
+        let changes_header = self.old.auth.api_key_header() != self.new.auth.api_key_header();
 
         // Whether `method` may identify the holder of an API key. `is_listed` says whether the
         // method's own policy lists that key. A listed key identifies its holder, unless a proxy
@@ -252,8 +251,7 @@ fn compare<'a>(policy: &'a Policy, other: &'a Policy) -> Vec<Compared<'a>> {
         is_proxy: method.kind == Kind::Proxy,
         is_token: matches!(method.kind, Kind::Token(_)),
         is_delegate: matches!(method.kind, Kind::Delegate(_)),
-        takes_long_tokens: matches!(method.kind, Kind::Delegate(_))
-            && !other.auth_options.delegates(),
+        takes_long_tokens: matches!(method.kind, Kind::Delegate(_)) && !other.auth.delegates(),
         is_changed: !others.contains(&method),
         is_withdrawn: !others.iter().any(|other| other.kind.can_replace(method.kind)),
     });
@@ -261,23 +259,23 @@ fn compare<'a>(policy: &'a Policy, other: &'a Policy) -> Vec<Compared<'a>> {
 }
 
 fn methods(policy: &Policy) -> Vec<Method<'_>> {
-    let options = &policy.auth_options;
+    let auth = &policy.auth;
     let proxy = policy.auth.trusted_header.as_ref().map(|header| Method {
         kind: Kind::Proxy,
         tenant: TenantSource::Header(header.name.as_str()),
     });
-    let token = policy.auth.jwt.as_ref().map(|jwt| {
-        let fixed = options.jwt.tenant.as_deref().map(TenantSource::Fixed);
-        Method {
-            kind: Kind::Token(&jwt.issuer),
-            tenant: fixed.unwrap_or(TenantSource::Claim(&jwt.tenant_claim)),
-        }
+    let token = policy.auth.jwt.as_ref().map(|jwt| Method {
+        kind: Kind::Token(&jwt.issuer),
+        tenant: match &jwt.tenant {
+            JwtTenant::Fixed(tenant) => TenantSource::Fixed(tenant),
+            JwtTenant::Claim(claim) => TenantSource::Claim(claim),
+        },
     });
-    let passthrough = options.passthrough.as_ref().map(|passthrough| Method {
+    let passthrough = auth.passthrough.as_ref().map(|passthrough| Method {
         kind: Kind::Delegate(&passthrough.from),
         tenant: TenantSource::Fixed(&passthrough.tenant),
     });
-    let forward = options.forward.as_ref().map(|forward| Method {
+    let forward = auth.forward.as_ref().map(|forward| Method {
         kind: Kind::Delegate(&forward.from),
         tenant: match &forward.tenant {
             ForwardTenant::Fixed(tenant) => TenantSource::Fixed(tenant),

@@ -266,7 +266,7 @@ fn new_credential_is_excluded_only_where_it_has_always_been_isolated() {
     let steps = [step("1", [false; 2]), step("2", [true, false]), step("2", [true; 2])];
     let active = active(&steps.each_ref().map(String::as_str));
     let oldest = &active.former.policies()[1].isolation;
-    let excludes = |name| oldest.excludes("t", "2", active.of_record(name).operation);
+    let excludes = |name| oldest.excludes("t", "2", active.of_record(name).settings);
     assert_eq!(["POST /a", "POST /b"].map(excludes), [true, false]);
 }
 
@@ -345,7 +345,7 @@ fn only_the_scheme_before_the_upgrade_leaves_long_tokens_to_passthrough() {
     history.keep_every_operation(&load(&history), &document);
 
     let active = load(&history);
-    assert!(!active.auth_options.skips_long_tokens);
+    assert!(!active.auth.skips_long_tokens);
     let former = active.former.policies().iter();
     let are_alike = Vec::from_iter(former.map(|it| identifies_alike(&it.policy, &active)));
     assert_eq!(are_alike, [true, false]);

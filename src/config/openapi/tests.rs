@@ -57,7 +57,7 @@ fn policy_has_the_routes_and_keys_of_the_document() {
     let (text, omitted) = api(SHOP).policy().unwrap();
     let policy = parsed(&text);
     let operation = |name| policy.named(name).filter(|it| it.listed).unwrap().settings;
-    assert_eq!((policy.operations().len(), omitted.len()), (4, 0));
+    assert_eq!((policy.listed().count(), omitted.len()), (4, 0));
     assert!(operation("POST /v1/charges").required && !operation("PATCH /v1/charges").required);
     assert_eq!(operation("POST /v1/charges").headers, ["idempotency-key", "x-idempotency-key"]);
     assert_eq!(operation("POST /v1/charges").callers.tenant, None);
@@ -102,7 +102,7 @@ fn offered_settings_give_a_valid_policy() {
     let expire = text.lines().find(|line| line.starts_with("# on_unknown")).unwrap();
     let lines: Vec<_> = offered.chain(["# [defaults]", expire]).map(|line| &line[2..]).collect();
     let (policy, _) = Policy::parse(Path::new("policy.toml"), &lines.join("\n")).unwrap();
-    assert!(policy.auth_options.forward.is_some());
+    assert!(policy.auth.forward.is_some());
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn parameter_inside_a_segment_is_spelled_out_or_omitted() {
         let (text, warnings) = api(&with_paths(&json!({ template: post }))).policy().unwrap();
         let policy = parsed(&text);
         let is_listed = |path: &str| policy.matching(&Method::POST, path).listed;
-        assert_eq!(policy.operations().len(), expected.len(), "{template}: {text}");
+        assert_eq!(policy.listed().count(), expected.len(), "{template}: {text}");
         assert!(expected.iter().all(|path| text.contains(&format!("\"POST {path}\""))), "{text}");
         assert!(!is_listed("/login"), "{template}");
         let is_reported = warnings.iter().any(|it| it.contains("inside a segment"));
@@ -175,7 +175,7 @@ fn omitted_routes_are_reported_and_stay_comments() {
     let paths = json!({ "/a/{x}": post, "/{y}/b": post, "/*\n[[tenant]]\nname='x'\n#": post });
     let (text, omitted) = api(&with_paths(&paths)).policy().unwrap();
     let policy = parsed(&text);
-    assert_eq!((policy.operations().len(), omitted.len(), policy.tenants.len()), (2, 1, 0));
+    assert_eq!((policy.listed().count(), omitted.len(), policy.tenants.len()), (2, 1, 0));
 }
 
 #[test]

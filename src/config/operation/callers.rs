@@ -8,7 +8,7 @@ use crate::config::policy::reserved::{
     ANONYMOUS_CREDENTIAL, CALLER_PREFIX, PASSTHROUGH_PREFIX, SESSION_PREFIX,
 };
 use crate::config::syntax::section::Section;
-use crate::config::{AuthOptions, Rotation};
+use crate::config::{AuthSettings, Rotation};
 
 /// How other settings refer to a part of a request or a response.
 const FIELD_PREFIXES: [&str; 6] = ["json:", "header:", "cookie:", "query:", "form:", "path:"];
@@ -56,7 +56,7 @@ impl Callers {
     }
 
     /// Whether the API's users each have a key space without `isolate = "credential"`.
-    pub(crate) fn have_own_keys(&self, auth: &AuthOptions) -> bool {
+    pub(crate) fn have_own_keys(&self, auth: &AuthSettings) -> bool {
         let stable = auth.rotation().is_some_and(|it| it != Rotation::Rotating);
         !self.ignores_credentials && (stable || (auth.names_callers() && !self.shares_keys))
     }
@@ -69,7 +69,7 @@ impl Callers {
 
 impl CallerKind {
     /// Classifies a credential name.
-    pub(crate) fn of(credential: &str, auth: &AuthOptions, has_anonymous: bool) -> Self {
+    pub(crate) fn of(credential: &str, auth: &AuthSettings, has_anonymous: bool) -> Self {
         let rotation = auth.rotation().filter(|_| credential.starts_with(PASSTHROUGH_PREFIX));
         match rotation {
             Some(Rotation::Rotating) => Self::Rotating,

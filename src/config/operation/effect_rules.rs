@@ -55,7 +55,7 @@ impl EffectRules {
             verified = Some(Box::new(statuses.clone()));
             statuses.set("403", "release").expect("403 can always be released");
         }
-        let derived_key = operation.forward.derived_key || !operation.natural_key.is_empty();
+        let derived_key = operation.forward.derives_key() || !operation.keys.natural.is_empty();
         Self {
             statuses,
             verified,
@@ -63,14 +63,14 @@ impl EffectRules {
             source,
             money: operation.money,
             has_proxy: source == ResponseSource::Proxy,
-            protocol: operation.protocol,
+            protocol: operation.protocol(),
             retry_headers: matches!(
                 operation.profile,
                 Profile::Stripe | Profile::Adyen | Profile::Paypal
             ),
             derived_key,
             deduplicated: operation.idempotent_downstream && !derived_key,
-            lacks_journal: operation.lacks_journal,
+            lacks_journal: operation.lacks_journal(),
             request: RequestShape::default(),
             is_closing: false,
         }

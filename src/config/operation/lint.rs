@@ -9,7 +9,7 @@ use crate::config::route::parse_unlisted;
 use crate::config::syntax::diagnostic::Diagnostics;
 use crate::config::syntax::duration::duration_text;
 use crate::config::syntax::section::{Located, Section};
-use crate::config::{KeyScope, Operation, OperationSettings, Route};
+use crate::config::{KeyScope, OperationSettings, Route};
 
 /// Minimum retention without `short_retention`. Clients may retry for a day.
 const RETENTION_MIN: Millis = Millis::from_secs(86_400);
@@ -275,8 +275,8 @@ pub(crate) fn name_rule() -> String {
 /// paired with its source span.
 pub(crate) fn between(
     diagnostics: &Diagnostics<'_>,
-    operations: &[(std::ops::Range<usize>, &Operation)],
-    unlisted: Option<&Operation>,
+    operations: &[(std::ops::Range<usize>, &OperationSettings)],
+    unlisted: Option<&OperationSettings>,
 ) {
     for (index, (at, operation)) in operations.iter().enumerate() {
         if let Some(unlisted) = unlisted {
@@ -304,11 +304,14 @@ pub(crate) fn between(
 fn account_keys(
     diagnostics: &Diagnostics<'_>,
     at: &std::ops::Range<usize>,
-    operation: &Operation,
-    other: &Operation,
+    operation: &OperationSettings,
+    other: &OperationSettings,
 ) {
     let both = [operation, other].iter().all(|it| it.scope == KeyScope::Account);
-    if both && (operation.isolate != other.isolate || operation.scope_by != other.scope_by) {
+    // A route parameter counts by its name, wherever its route has it.
+    let fields =
+        |it: &OperationSettings| Vec::from_iter(it.scope_by.iter().map(ToString::to_string));
+    if both && (operation.isolate != other.isolate || fields(operation) != fields(other)) {
         let message = format!(
             "\"{}\" and {} use account scope but do not share keys, so one key can execute once \
              for each; give them the same \"isolate\" and \"scope_by\"",

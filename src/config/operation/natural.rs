@@ -13,6 +13,9 @@ use crate::protocols::effect::exact_rule;
 pub(crate) struct KeyFields {
     /// The fields whose values together form the key.
     pub(crate) natural: Vec<Source>,
+    /// Where each of them is in a JSON object. Fields outside the body have the placeholders
+    /// `/form:NAME`, `/query:NAME` and `/path:NAME`.
+    pub(crate) members: Vec<JsonPointer>,
     /// The fields in which a client may send its key.
     pub(crate) client: Vec<Source>,
 }
@@ -35,7 +38,9 @@ impl KeyFields {
         } else if natural.iter().any(|source| source.field().is_some()) {
             lint_rpc(section, "natural_key");
         }
-        Some(Self { natural, client })
+        let members =
+            natural.iter().map(|source| pointer(section, source)).collect::<Option<_>>()?;
+        Some(Self { natural, members, client })
     }
 
     /// Whether every key that these fields find is also found, unchanged, by `next`.
@@ -44,15 +49,13 @@ impl KeyFields {
     }
 }
 
-/// The value of [`Operation::natural_key`](crate::config::Operation::natural_key).
-pub(crate) fn members(section: &Section<'_>) -> Option<Vec<JsonPointer>> {
-    let pointer = |source: Source| match source {
-        Source::Field(Field::Json(pointer)) => Some(pointer),
+fn pointer(section: &Section<'_>, source: &Source) -> Option<JsonPointer> {
+    match source {
+        Source::Field(Field::Json(pointer)) => Some(pointer.clone()),
         source => JsonPointer::parse(&format!("/{source}").replace('~', "~0"))
             .map_err(|_| section.wrong_value("natural_key", "has a field name that is too long"))
             .ok(),
-    };
-    natural_fields(section)?.into_iter().map(pointer).collect()
+    }
 }
 
 /// Warns if the natural key comes from a form, whose handler usually redirects after its work.
@@ -60,9 +63,12 @@ pub(super) fn lint_form_redirect(section: &Section<'_>, operation: &OperationSet
     let mut fields = operation.keys.natural.iter().filter_map(Source::field);
     let reads_form = fields.any(|field| matches!(field, Field::Form(_)));
     // Other programs send forms too, and get no redirect.
-    let is_for_browsers = !operation.webhook && operation.profile == Profile::Default;
+    let is_for_browsers = matches!(
+        operation.profile,
+        Profile::Default | Profile::Graphql | Profile::JsonRpc | Profile::Nextjs
+    );
     let has_rule = [302, 303].iter().any(|status| exact_rule(&operation.store, *status).is_some());
-    if reads_form && is_for_browsers && !has_rule && operation.resume.is_none() {
+    if reads_form && is_for_browsers && !has_rule && operation.resume().is_none() {
         let message = "\"natural_key\" reads a form, but a redirect cannot be stored under a \
                        natural key, so a request that succeeds and then redirects gets 504 and \
                        blocks its key; keep a journal and set \"journal\", answer with a 2xx, or \

@@ -8,7 +8,7 @@ use protocol::Millis;
 
 use super::natural::KeyFields;
 use crate::config::syntax::section::{Located, Section};
-use crate::config::{Field, KeyScope, Operation, Source};
+use crate::config::{Field, KeyScope, OperationSettings, Source};
 use crate::problem::{ErrorBody, Style};
 use crate::protocols::Protocol;
 
@@ -18,18 +18,11 @@ const DAY: Millis = Millis::from_secs(86_400);
 /// The name of the profile for incoming webhooks.
 pub(crate) const WEBHOOK: &str = "webhook";
 
-/// The name of the profile for GraphQL endpoints. It has the presets of [`Profile::Default`].
+/// The name of the profile for GraphQL endpoints.
 pub(crate) const GRAPHQL: &str = "graphql";
 
-/// The name of the profile for MCP, A2A and other JSON-RPC endpoints, with the same presets.
+/// The name of the profile for JSON-RPC endpoints.
 pub(crate) const JSON_RPC: &str = "json-rpc";
-
-/// The name of the profile for the server actions of Next.js, with the same presets.
-pub(crate) const NEXTJS: &str = "nextjs";
-
-/// The profiles that select a protocol.
-const PROTOCOLS: [(&str, Protocol); 3] =
-    [(GRAPHQL, Protocol::Graphql), (JSON_RPC, Protocol::JsonRpc), (NEXTJS, Protocol::ServerAction)];
 
 /// The response to a retry of a completed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,14 +67,20 @@ pub enum Profile {
     Paypal,
     /// Strict draft-ietf-httpapi-idempotency-key-header-07 behavior.
     Draft07,
+    /// GraphQL endpoints.
+    Graphql,
+    /// MCP, A2A and other JSON-RPC endpoints.
+    JsonRpc,
+    /// The server actions of Next.js.
+    Nextjs,
+    /// Incoming webhooks.
+    Webhook,
 }
 
 /// A profile's default values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Preset {
     pub(crate) profile: Profile,
-    /// Whether this is the `webhook` profile, a variation of [`Profile::Default`].
-    pub(crate) webhook: bool,
     /// The key header, in lowercase.
     pub(crate) header: &'static str,
     /// Maximum key length in bytes.
@@ -100,19 +99,22 @@ pub(crate) struct Preset {
 
 impl Profile {
     /// The configuration value of each profile.
-    const WORDS: [(&'static str, Self); 5] = [
+    const WORDS: [(&'static str, Self); 9] = [
         ("default", Self::Default),
         ("stripe", Self::Stripe),
         ("adyen", Self::Adyen),
         ("paypal", Self::Paypal),
         ("draft-07", Self::Draft07),
+        (GRAPHQL, Self::Graphql),
+        (JSON_RPC, Self::JsonRpc),
+        ("nextjs", Self::Nextjs),
+        (WEBHOOK, Self::Webhook),
     ];
 
     /// Defines the defaults of every profile.
     pub(super) fn preset(self) -> Preset {
         let default = Preset {
             profile: self,
-            webhook: false,
             header: "idempotency-key",
             key_max: 255,
             quoted_keys: false,
@@ -124,7 +126,9 @@ impl Profile {
         };
         let style = |errors| Style { errors, ..Style::DEFAULT };
         match self {
-            Self::Default => default,
+            Self::Default | Self::Graphql | Self::JsonRpc | Self::Nextjs => default,
+            // Senders redeliver for several days.
+            Self::Webhook => Preset { retention: Some(DAY.times(7)), ..default },
             Self::Stripe => Preset {
                 echo_key: true,
                 scope: KeyScope::Account,
@@ -154,6 +158,21 @@ impl Profile {
         }
     }
 
+    /// The protocol that it selects.
+    pub(super) fn protocol(self) -> Protocol {
+        match self {
+            Self::Graphql => Protocol::Graphql,
+            Self::JsonRpc => Protocol::JsonRpc,
+            Self::Nextjs => Protocol::ServerAction,
+            Self::Default
+            | Self::Stripe
+            | Self::Adyen
+            | Self::Paypal
+            | Self::Draft07
+            | Self::Webhook => Protocol::Http,
+        }
+    }
+
     /// The profile's configuration value.
     pub fn name(self) -> &'static str {
         let word = Self::WORDS.iter().find(|(_, profile)| *profile == self);
@@ -163,28 +182,18 @@ impl Profile {
 
 /// The defaults of the operation's profile.
 pub(super) fn preset(section: &Section<'_>) -> Option<Preset> {
-    let default = Profile::Default.preset();
-    let mut choices = Profile::WORDS.map(|(word, profile)| (word, profile.preset())).to_vec();
-    choices.extend(PROTOCOLS.map(|(name, _)| (name, default)));
-    // Senders redeliver for several days.
-    choices.push((WEBHOOK, Preset { webhook: true, retention: Some(DAY.times(7)), ..default }));
-    Some(section.effective("profile", section.choice("profile", &choices), default)?.value)
-}
-
-/// The protocol that the operation's profile selects.
-pub(super) fn protocol(section: &Section<'_>) -> Protocol {
-    let mut named = PROTOCOLS.into_iter();
-    named.find(|(name, _)| section.is_text("profile", name)).map_or(Protocol::Http, |it| it.1)
+    let profile = section.choice("profile", &Profile::WORDS);
+    Some(section.effective("profile", profile, Profile::Default)?.value.preset())
 }
 
 /// Warns where the `stripe` profile would behave differently from Stripe. The account headers are
 /// not scoped by default, because that would rename existing keys.
-pub(super) fn lint_stripe(section: &Section<'_>, operation: &Operation) {
+pub(super) fn lint_stripe(section: &Section<'_>, operation: &OperationSettings) {
     if operation.profile != Profile::Stripe {
         return;
     }
     let [account, context] = ["stripe-account", "stripe-context"].map(|header| {
-        operation.scope_by.iter().any(|it| matches!(it, Field::Header(name) if name == header))
+        operation.scope_by.iter().any(|it| it.header().is_some_and(|name| name == header))
     });
     if account != context || !section.has("scope_by") {
         let message = "Stripe clients select an account with Stripe-Account or Stripe-Context; \

@@ -44,7 +44,7 @@ pub(super) struct Options {
 
 impl OperationSettings {
     pub(crate) fn journal(&self) -> Option<JournalDeclaration> {
-        Some(self.resume?.journal)
+        Some(self.resume()?.journal)
     }
 
     /// Whether the settings describe gRPC calls, whose paths are `/package.Service/Method`.
@@ -62,20 +62,20 @@ impl OperationSettings {
 
     /// For how long the cluster resends a request by itself, if it stores them.
     pub(crate) fn resume_for(&self) -> Option<Millis> {
-        self.resume?.resume_for.filter(|_| self.is_enforced())
+        self.resume()?.resume_for.filter(|_| self.is_enforced())
     }
 }
 
 impl Policy {
     /// Whether any operation sets `resume_for`.
     pub(crate) fn stores_requests(&self) -> bool {
-        self.listed().any(|it| it.resume.is_some_and(|it| it.resume_for.is_some()))
+        self.listed().any(|it| it.resume().is_some_and(|it| it.resume_for.is_some()))
     }
 
     /// Says for each operation that resumes how long its providers must remember their keys.
     pub(crate) fn assumed_provider_periods(&self) -> Vec<String> {
         let note = |operation: &OperationSettings| {
-            let period = match operation.resume?.provider {
+            let period = match operation.resume()?.provider {
                 DOWNSTREAM_RETENTION => "24h".to_owned(),
                 period => duration_text(period),
             };
@@ -91,7 +91,7 @@ impl Policy {
 
     /// The names of the enforced operations that resume.
     pub(crate) fn resuming(&self) -> BTreeSet<String> {
-        let resuming = self.listed().filter(|it| it.resume.is_some() && it.is_enforced());
+        let resuming = self.listed().filter(|it| it.resume().is_some() && it.is_enforced());
         resuming.map(|it| it.name.clone()).collect()
     }
 }
@@ -117,11 +117,6 @@ pub(super) fn read_options(section: &Section<'_>) -> Options {
         keeps_identity: auth.is_some_and(|auth| auth.value),
         journal: journal.map(|journal| journal.value),
     }
-}
-
-/// Whether it has `on_unknown = "resume"` without `journal`, as only a stored policy may.
-pub(super) fn lacks_journal(section: &Section<'_>) -> bool {
-    section.is_text("on_unknown", "resume") && !section.has("journal")
 }
 
 /// Returns `None` unless the operation resumes. `operation` has all its other settings.
@@ -151,7 +146,7 @@ pub(super) fn read(
              handler keeps one",
         );
     }
-    if operation.route.is_some() && operation.lacks_journal {
+    if operation.route.is_some() && operation.lacks_journal() {
         refuse(
             "resume-without-journal",
             "needs \"journal\", because a rollback or a second database could otherwise repeat an \
@@ -189,7 +184,7 @@ fn check_protocol(
         );
         section.findings.error(&section.place("journal"), "journal-grpc", message);
     }
-    if operation.protocol != Protocol::Http {
+    if operation.protocol() != Protocol::Http {
         let message = format!(
             "{label}: this route serves many actions, and \"resume\" sends each of them again \
              after a crash, so one without a journal can run twice; give the action that keeps a \

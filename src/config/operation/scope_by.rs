@@ -103,14 +103,6 @@ impl Source {
     pub(crate) fn is_after_0_2(&self) -> bool {
         matches!(self, Self::Path(_)) || self.header() == Some(&HOST)
     }
-
-    /// Its entry in [`Operation::scope_by`](crate::config::Operation::scope_by).
-    pub(super) fn into_field(self) -> Field {
-        match self {
-            Self::Field(field) => field,
-            Self::Path(_) | Self::Proto(_) => Field::Query(self.to_string()),
-        }
-    }
 }
 
 impl fmt::Display for Source {

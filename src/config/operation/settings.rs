@@ -1,39 +1,93 @@
 //! Every setting of an operation.
 
-use std::ops::Deref;
 use std::sync::Arc;
 
 use axum::response::Response;
-use http::HeaderName;
-use protocol::policy::Effect;
-use protocol::record::OnUnknown;
+use bytesize::ByteSize;
+use http::{HeaderName, StatusCode};
+use protocol::fingerprint::Rules;
+use protocol::policy::{Effect, StoreRules};
+use protocol::record::Retention;
+use protocol::{Millis, RecordPolicy};
 
 use super::body_rules::BodyRules;
 use super::callers::Callers;
 use super::echo::EchoHeaders;
-use super::expiry::Expiry;
-use super::fingerprint::{self, Ignored};
-use super::natural::{self, KeyFields};
-use super::profile::{self, GRAPHQL, JSON_RPC, NEXTJS, WEBHOOK};
+use super::fingerprint::Ignored;
+use super::natural::KeyFields;
 use super::redelivery::Redelivery;
-use super::references::{self, Reference};
-use super::resume::{self, Resume};
-use super::scope_by::{Source, scope_by};
+use super::references::Reference;
+use super::scope_by::Source;
 use super::timing::ResponseTiming;
-use crate::config::reconcile::{self, Reconcile};
-use crate::config::syntax::section::Section;
-use crate::config::{Field, Operation, Route, SettingsDigest};
-use crate::problem::Problem;
+use crate::config::reconcile::Reconcile;
+use crate::config::{
+    Field, Forward, Isolate, KeyForwarding, KeyScope, Mode, Profile, ReplayMode, Route,
+    SettingsDigest, UnknownRule,
+};
+use crate::problem::{Problem, Style};
 use crate::protocols::Protocol;
 
 /// The header that holds the key of a request without any other, unless `headers` is set.
 pub(crate) static FALLBACK_KEY_HEADER: HeaderName = HeaderName::from_static("x-idempotency-key");
 
-/// The settings of one operation, or of `[defaults]`. New settings belong here.
+/// The effective settings of one operation, or of unlisted routes, after applying `[defaults]`, the
+/// profile and `money`.
 #[derive(Clone, Debug)]
-pub(crate) struct OperationSettings {
-    /// The settings that library users see. They can build it as a literal, so it gets no fields.
-    pub(crate) view: Operation,
+pub struct OperationSettings {
+    /// Its name, a part of its records' names. Empty only for the settings of unlisted routes.
+    pub(crate) name: String,
+    /// The route to match; `None` only for the settings of unlisted routes.
+    pub route: Option<Route>,
+    /// Whether a request without a key is refused.
+    pub(crate) required: bool,
+    /// The key headers; never empty.
+    pub(crate) headers: Vec<HeaderName>,
+    /// Maximum key length in bytes.
+    pub(crate) key_max: usize,
+    /// How long a lease lasts, at least [`protocol::lease::LEASE_MIN`].
+    pub(crate) lease: Millis,
+    /// The response timeout for clients.
+    pub(crate) answer_within: Millis,
+    /// How long an execution may take, at least `lease`.
+    pub(crate) max_execution: Millis,
+    /// How an unknown outcome is handled.
+    pub(crate) on_unknown: UnknownRule,
+    /// Whether all downstreams deduplicate by key, so a request can safely be resent.
+    pub(crate) idempotent_downstream: bool,
+    /// How long outcomes are kept.
+    pub(crate) retention: Retention,
+    /// The shortest retention that a caller of the claims API may ask for.
+    pub(crate) retention_min: Millis,
+    /// Which parts of a request are fingerprinted.
+    pub(crate) fingerprint: Rules,
+    /// How each upstream status is handled.
+    pub(crate) store: StoreRules,
+    /// Response headers stored in addition to the defaults.
+    pub(crate) store_headers: Vec<HeaderName>,
+    /// The largest response body that is kept.
+    pub(crate) max_snapshot: ByteSize,
+    /// The status of `outcome-indeterminate`: 409 or 503.
+    pub(crate) indeterminate_status: StatusCode,
+    /// The caller information forwarded to the upstream.
+    pub(crate) forward: Forward,
+    /// Whose keys share a key space.
+    pub(crate) isolate: Isolate,
+    /// Whether keys are scoped to the operation or the account.
+    pub(crate) scope: KeyScope,
+    /// The request fields that partition the key space.
+    pub(crate) scope_by: Vec<Source>,
+    /// The set of defaults behind these settings.
+    pub(crate) profile: Profile,
+    /// Whether a key header must hold an RFC 9651 String, in quotes.
+    pub(crate) quoted_keys: bool,
+    /// Whether responses echo the key in `Idempotency-Key`.
+    pub(crate) echo_key: bool,
+    /// The format of error responses.
+    pub(crate) style: Style,
+    /// The response to a retry of a completed request.
+    pub(crate) replay: ReplayMode,
+    /// Whether the gateway enforces idempotency or only observes.
+    pub(crate) mode: Mode,
     /// The other routes of its handler.
     pub(crate) aliases: Vec<Route>,
     /// Its other names as workers send them, if it has the setting.
@@ -44,18 +98,12 @@ pub(crate) struct OperationSettings {
     pub(crate) keys: KeyFields,
     /// Whether it reads [`FALLBACK_KEY_HEADER`].
     pub(crate) has_fallback_header: bool,
-    /// Whether the derived key is the same for every generation (`forward.key = "scoped"`).
-    pub(crate) is_key_scoped: bool,
-    pub(crate) scope_by: Vec<Source>,
     /// The parts of a request's context in which a retry may differ.
     pub(crate) ignored: Vec<Ignored>,
     /// Whether releasing or forgetting a record needs two operators.
     pub(crate) second_approval: bool,
     /// Whether `money` is set.
     pub(crate) money: bool,
-    /// Whether the profile is `webhook`.
-    pub(crate) webhook: bool,
-    pub(crate) protocol: Protocol,
     /// Whether a successful response reaches the client as it arrives.
     pub(crate) stream: bool,
     /// `respond` and `wait`.
@@ -77,21 +125,51 @@ pub(crate) struct OperationSettings {
     pub(crate) lacks_references: bool,
     /// How to look up an indeterminate request.
     pub(crate) reconcile: Option<Arc<Reconcile>>,
-    /// Set by `on_unknown = "resume"`.
-    pub(crate) resume: Option<Resume>,
-    /// Whether a stored policy has that setting without `journal`. Its handler's steps then run
-    /// unrecorded, so neither a response nor a lookup shows that none of them has had an effect.
-    pub(crate) lacks_journal: bool,
-    /// Set by `on_unknown = "expire"`.
-    pub(crate) expiry: Expiry,
     /// Changes with any of the settings above.
     pub(crate) digest: SettingsDigest,
 }
 
 impl OperationSettings {
+    pub(in crate::config) fn is_observed(&self) -> bool {
+        self.mode == Mode::Shadow
+    }
+
+    /// Whether the derived key is the same for every generation.
+    pub(crate) fn is_key_scoped(&self) -> bool {
+        self.forward.key == KeyForwarding::Scoped
+    }
+
+    pub(crate) fn is_webhook(&self) -> bool {
+        self.profile == Profile::Webhook
+    }
+
+    pub(crate) fn protocol(&self) -> Protocol {
+        self.profile.protocol()
+    }
+
+    /// The policy stored with this operation's records.
+    pub(crate) fn record_policy(&self) -> RecordPolicy {
+        RecordPolicy {
+            retention: self.retention,
+            on_unknown: self.on_unknown.stored(),
+            max_execution: self.max_execution,
+            expires_unknown: false,
+        }
+    }
+
+    /// The headers that determine a request's key and sub-account.
+    pub(crate) fn read_headers(&self) -> impl Iterator<Item = &HeaderName> {
+        self.headers.iter().chain(self.scope_by.iter().filter_map(Source::header))
+    }
+
     /// Whether it is neither exempt nor in shadow mode.
     pub(crate) fn is_enforced(&self) -> bool {
         !self.is_exempt && !self.is_observed()
+    }
+
+    /// Whether `scope_by` reads the header `name`.
+    pub(crate) fn scopes_by_header(&self, name: &HeaderName) -> bool {
+        self.scope_by.iter().any(|source| source.header() == Some(name))
     }
 
     /// Every header that may hold the key, in order of precedence.
@@ -110,7 +188,7 @@ impl OperationSettings {
             let mut rules = self.store.entries();
             rules.any(|(statuses, effect)| statuses.starts_with('5') && effect == Effect::Release)
         };
-        matches!(self.on_unknown, OnUnknown::Takeover { .. })
+        matches!(self.on_unknown, UnknownRule::Takeover { .. })
             || self.reconcile.as_ref().is_some_and(|lookup| lookup.release.is_some())
             || (self.idempotent_downstream && releases_failure())
     }
@@ -120,85 +198,10 @@ impl OperationSettings {
         self.style.render(self.redelivery.adapt(problem))
     }
 
-    /// Reads all settings before failing, to report errors together.
-    pub(crate) fn read(section: &Section<'_>, view: Option<Operation>) -> Option<Self> {
-        let callers = Callers::read(section);
-        let (keys, scope_by) = (KeyFields::read(section), scope_by(section));
-        profile::lint_graphql(section, keys.as_ref().map_or(&[], |keys| &keys.client));
-        profile::lint_json_rpc(section, keys.as_ref().map_or(&[], |keys| &keys.client));
-        if let Some(keys) = &keys {
-            profile::lint_resource_id(section, keys);
-        }
-        let approval = section.effective("second_approval", section.flag("second_approval"), false);
-        let compress = section.effective("compress", section.flag("compress"), false);
-        let stream = section.effective("stream", section.flag("stream"), false);
-        let timing = ResponseTiming::read(section, view.as_ref());
-        let references = references::read(section);
-        let reconcile = reconcile::read(section, references.as_deref().unwrap_or_default());
-        let route = view.as_ref().and_then(|view| view.route.as_ref());
-        let searched_fields =
-            references::with_parameters(references.as_deref().unwrap_or_default(), route);
-        let names_order = !searched_fields.is_empty() || section.has("natural_key");
-        let (body_rules, echo) = (BodyRules::read(section), EchoHeaders::read(section));
-        let resume_options = resume::read_options(section);
-        let lacks_journal = resume::lacks_journal(section);
-        let money = section.flag("money").is_some_and(|money| money.value);
-        // The strict profile would refuse the bare keys that clients send in the fallback header.
-        let has_usual_header =
-            view.as_ref().is_some_and(|it| it.headers == ["idempotency-key"] && !it.quoted_keys);
-        let settings = Self {
-            has_fallback_header: has_usual_header && !section.has("headers"),
-            lacks_references: money && !section.has("references") && !names_order,
-            searched_fields,
-            body_rules,
-            echo,
-            redelivery: Redelivery::read(section),
-            resume: None,
-            lacks_journal,
-            digest: SettingsDigest::UNKNOWN,
-            expiry: view.as_ref().map(|view| Expiry::read(section, view)).unwrap_or_default(),
-            view: view?,
-            callers,
-            aliases: Vec::new(),
-            former_names: None,
-            is_exempt: false,
-            service: None,
-            references: references?,
-            reconcile: reconcile.filter(|_| !lacks_journal),
-            keys: keys?,
-            is_key_scoped: super::is_key_scoped(section),
-            scope_by: scope_by?,
-            ignored: fingerprint::ignored(section),
-            second_approval: approval?.value,
-            stream: stream?.value,
-            timing: timing?,
-            compress: compress?.value,
-            money,
-            webhook: section.is_text("profile", WEBHOOK),
-            protocol: profile::protocol(section),
-        };
-        let settings =
-            Self { resume: resume::read(section, &settings, resume_options), ..settings };
-        natural::lint_form_redirect(section, &settings);
-        super::lint::several_key_headers(section, &settings);
-        Some(settings)
-    }
-
     /// The value of `fingerprint.ignore`.
     pub(crate) fn ignored_parts(&self) -> Vec<String> {
         let places = self.fingerprint.ignored_places().iter().map(ToString::to_string);
         places.chain(self.ignored.iter().map(ToString::to_string)).collect()
-    }
-
-    /// The value of `profile`.
-    pub(crate) fn profile_name(&self) -> &'static str {
-        match self.protocol {
-            Protocol::Graphql => GRAPHQL,
-            Protocol::JsonRpc => JSON_RPC,
-            Protocol::ServerAction => NEXTJS,
-            Protocol::Http if self.webhook => WEBHOOK,
-            Protocol::Http => self.profile.name(),
-        }
     }
 
     /// Whether its records are in the search index. That nearly doubles their size, so a route's
@@ -217,14 +220,6 @@ impl OperationSettings {
     pub(crate) fn names_by_graphql(&self) -> bool {
         let sources = self.scope_by.iter().chain(&self.keys.natural);
         let mut fields = sources.chain(&self.keys.client).filter_map(Source::field);
-        self.protocol.nests_json() && fields.any(|field| matches!(field, Field::Json(_)))
-    }
-}
-
-impl Deref for OperationSettings {
-    type Target = Operation;
-
-    fn deref(&self) -> &Operation {
-        &self.view
+        self.protocol().nests_json() && fields.any(|field| matches!(field, Field::Json(_)))
     }
 }

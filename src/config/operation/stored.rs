@@ -7,7 +7,7 @@ use protocol::policy::{STORED_HEADERS, StoreRuleError, StoreRules, check_stored_
 
 use super::body_rules;
 use super::lint::{Draft, UnknownText};
-use crate::config::Operation;
+use crate::config::OperationSettings;
 use crate::config::syntax::section::Section;
 use crate::net::rpc;
 use crate::protocols::effect::may_follow_execution;
@@ -70,7 +70,7 @@ pub(crate) fn is_stored_by_prefix(listed: &[HeaderName], name: &HeaderName) -> b
         && check_stored_header(name.as_str()).is_ok()
 }
 
-impl Operation {
+impl OperationSettings {
     /// Whether this response header is stored for replay.
     pub(crate) fn stores_header(&self, name: &HeaderName) -> bool {
         is_stored_header(&self.store_headers, name)

@@ -1,9 +1,8 @@
 //! Reads `respond` and `wait`: when the gateway responds to a request and to its duplicates.
 
 use protocol::Millis;
-use protocol::record::OnUnknown;
 
-use crate::config::Operation;
+use super::lint::{Draft, UnknownText};
 use crate::config::syntax::section::Section;
 
 /// The default `wait` with early responses. A client that already has the response then gets a
@@ -20,13 +19,17 @@ pub(crate) struct ResponseTiming {
 }
 
 impl ResponseTiming {
-    /// Reads the settings of `operation`, which is `None` if it is invalid.
-    pub(super) fn read(section: &Section<'_>, operation: Option<&Operation>) -> Option<Self> {
-        let early = early(section, operation);
+    /// `answer_within` and `draft` are `None` if they are invalid.
+    pub(super) fn read(
+        section: &Section<'_>,
+        answer_within: Option<Millis>,
+        draft: Option<&Draft>,
+    ) -> Option<Self> {
+        let early = early(section, draft);
         let wait = section.duration("wait", Millis::ZERO..=Millis::new(u64::MAX));
         let default = if early == Some(true) { EARLY_WAIT } else { Millis::ZERO };
         let wait = section.effective("wait", wait, default)?.value;
-        if wait > operation?.answer_within {
+        if wait > answer_within? {
             let message = format!("{}: \"wait\" must not exceed \"answer_within\"", section.label);
             section.findings.error(&section.place("wait"), "out-of-range", message);
             return None;
@@ -36,12 +39,12 @@ impl ResponseTiming {
 }
 
 /// Reads `respond`. An operation's `money` overrides an inherited value, but not an explicit one.
-fn early(section: &Section<'_>, operation: Option<&Operation>) -> Option<bool> {
+fn early(section: &Section<'_>, draft: Option<&Draft>) -> Option<bool> {
     let given = section.choice("respond", &[("durable", false), ("early", true)]);
     let respond = section.effective("respond", given, false)?;
     let is_money = section.flag("money").is_some_and(|money| money.value && money.own);
     let early = respond.value && (respond.own || !is_money);
-    if early && matches!(operation?.on_unknown, OnUnknown::Takeover { .. }) {
+    if early && draft?.on_unknown.value == UnknownText::Takeover {
         let message = format!(
             "{}: \"respond\" = \"early\" is not allowed with takeover, which would execute a \
              request again after its client has the response; set \"respond\" = \"durable\"",

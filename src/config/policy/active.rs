@@ -197,9 +197,8 @@ impl Policy {
 
     /// Makes every `{*name}` match one segment.
     pub(crate) fn disable_rest_routes(&mut self) {
-        let views = self.operations.iter_mut().map(|it| &mut Arc::make_mut(it).view);
-        let views = views.chain(&mut self.views);
-        views.filter_map(|it| it.route.as_mut()).for_each(Route::disable_rest);
+        let operations = self.operations.iter_mut().map(Arc::make_mut);
+        operations.filter_map(|it| it.route.as_mut()).for_each(Route::disable_rest);
         self.routes.disable_rest();
     }
 }

@@ -4,11 +4,11 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use super::{Keys, digest, name, only_one, unique};
-use crate::config::auth::sso::{self, SSO_PREFIX, SsoSettings};
+use crate::config::Role;
+use crate::config::auth::sso::SSO_PREFIX;
 use crate::config::auth::{exactly_one, if_set, text};
 use crate::config::operation::lint;
 use crate::config::syntax::section::Section;
-use crate::config::{AdminSettings, AuthOptions, AuthSettings, Role};
 
 /// A role, and the tenants that it applies to.
 #[derive(Clone, Debug)]
@@ -18,25 +18,36 @@ pub(crate) struct Permission {
     pub(crate) tenants: Option<Arc<BTreeSet<String>>>,
 }
 
-/// The admins that [`AdminSettings`] cannot describe.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct AdminOptions {
-    /// The tokens that are limited to tenants.
-    pub(crate) limited: Vec<(AdminSettings, Permission)>,
-    /// What the members of the identity provider's groups may do. A group may occur repeatedly.
-    pub(crate) groups: Vec<(String, Permission)>,
-    pub(crate) sso: Option<SsoSettings>,
+/// One `[[admin]]`.
+#[derive(Clone, Debug)]
+pub(crate) struct AdminSettings {
+    /// The name recorded with the decisions that its token makes.
+    pub(crate) name: String,
+    pub(crate) identity: AdminIdentity,
+    pub(crate) permission: Permission,
 }
 
-/// Returns the tokens that have access to all tenants, and the other admins.
-pub(super) fn read(
-    root: &Section<'_>,
-    keys: &mut Keys,
-    auth: Option<&(AuthSettings, AuthOptions)>,
-) -> Option<(Vec<AdminSettings>, AdminOptions)> {
-    let sso = sso::read(root, auth);
+/// Who is that admin.
+#[derive(Clone, Debug)]
+pub(crate) enum AdminIdentity {
+    /// The holder of the token with this SHA-256.
+    Token([u8; 32]),
+    /// Each member of this group of the identity provider. Several admins may have the same group.
+    Group(String),
+}
+
+impl AdminSettings {
+    pub(crate) fn token_sha256(&self) -> Option<&[u8; 32]> {
+        match &self.identity {
+            AdminIdentity::Token(digest) => Some(digest),
+            AdminIdentity::Group(_) => None,
+        }
+    }
+}
+
+pub(super) fn read(root: &Section<'_>, keys: &mut Keys) -> Vec<AdminSettings> {
     let tables = root.tables("admin", "[[admin]]", None);
-    let (mut unlimited, mut options) = (Vec::new(), AdminOptions::default());
+    let mut admins = Vec::new();
     let mut names = HashSet::new();
     // An invalid table is left out. Its error rejects the policy.
     for mut table in tables.unwrap_or_default() {
@@ -59,19 +70,14 @@ pub(super) fn read(
         }
         let permission = permission(&table);
         table.finish();
-        let Some((name, permission)) = name.zip(permission) else { continue };
-        if let Some(digest) = digest {
-            let (name, role) = (name.value.to_owned(), permission.role);
-            let admin = AdminSettings { name, token_sha256: digest.value, role };
-            match permission.tenants {
-                None => unlimited.push(admin),
-                Some(_) => options.limited.push((admin, permission)),
-            }
-        } else if let Some(group) = group {
-            options.groups.push((group.value, permission));
+
+        let token = digest.map(|digest| AdminIdentity::Token(digest.value));
+        let identity = token.or(group.map(|group| AdminIdentity::Group(group.value)));
+        if let (Some(name), Some(identity), Some(permission)) = (name, identity, permission) {
+            admins.push(AdminSettings { name: name.value.to_owned(), identity, permission });
         }
     }
-    Some((unlimited, AdminOptions { sso: sso?, ..options }))
+    admins
 }
 
 fn permission(admin: &Section<'_>) -> Option<Permission> {

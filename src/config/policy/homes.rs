@@ -1,6 +1,6 @@
 //! Reads `homes` and validates it against the cluster.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 
 use cluster::meta::{Home, Survive};
@@ -20,6 +20,8 @@ pub struct HomeSettings {
     pub shards: u16,
     /// The preferred region for shard leaders.
     pub prefer: String,
+    /// The failure that its replicas are placed to survive.
+    pub(crate) survive: Survive,
 }
 
 /// Where the replicas of a home are.
@@ -30,11 +32,8 @@ pub(crate) struct HomePlacement {
     pub(crate) survive: Survive,
 }
 
-/// Reads `homes`, which defaults to empty, and adds those that survive a zone to `confined`.
-pub(crate) fn read(
-    section: &Section<'_>,
-    confined: &mut BTreeSet<String>,
-) -> Option<Vec<HomeSettings>> {
+/// Reads `homes`, which defaults to empty.
+pub(crate) fn read(section: &Section<'_>) -> Option<Vec<HomeSettings>> {
     let Some(tables) = section.tables("homes", "home", None) else {
         return (!section.has("homes")).then(Vec::new);
     };
@@ -55,14 +54,12 @@ pub(crate) fn read(
             table.choice("survive", &[("region", Survive::Region), ("zone", Survive::Zone)]);
         let survive = table.effective("survive", survive, Survive::Region);
         table.finish();
-        let name = name.filter(|_| survive.is_some());
-        if survive.is_some_and(|survive| survive.value == Survive::Zone) {
-            confined.extend(name.as_ref().map(|name| name.value.to_owned()));
-        }
-        homes.push(name.zip(shards).zip(prefer).map(|((name, shards), prefer)| HomeSettings {
+        let read = name.zip(shards).zip(prefer).zip(survive);
+        homes.push(read.map(|(((name, shards), prefer), survive)| HomeSettings {
             name: name.value.to_owned(),
             shards: shards.value as u16,
             prefer: prefer.value.to_owned(),
+            survive: survive.value,
         }));
     }
     let homes: Vec<HomeSettings> = homes.into_iter().collect::<Option<_>>()?;
@@ -82,16 +79,11 @@ fn shard_count(homes: &[HomeSettings]) -> u32 {
 }
 
 impl Policy {
-    /// The failure that the replicas of `home` are placed to survive.
-    pub(crate) fn survive(&self, home: &str) -> Survive {
-        if self.confined_homes.contains(home) { Survive::Zone } else { Survive::Region }
-    }
-
     pub(crate) fn home_placements(&self) -> Vec<HomePlacement> {
-        let placement = |HomeSettings { name, prefer, .. }: &HomeSettings| HomePlacement {
+        let placement = |HomeSettings { name, prefer, survive, .. }: &HomeSettings| HomePlacement {
             home: name.clone(),
             prefer: prefer.clone(),
-            survive: self.survive(name),
+            survive: *survive,
         };
         self.homes.iter().map(placement).collect()
     }
@@ -101,8 +93,7 @@ impl Policy {
         for home in &mut self.homes {
             let Some(new) = placements.iter().find(|it| it.home == home.name) else { continue };
             home.prefer.clone_from(&new.prefer);
-            self.confined_homes.remove(&home.name);
-            self.confined_homes.extend((new.survive == Survive::Zone).then(|| home.name.clone()));
+            home.survive = new.survive;
         }
     }
 

@@ -43,7 +43,7 @@ impl RouteMatch<'_> {
         // Only a natural key may be kept forever.
         let others = self.lookalikes.enforced().filter(|other| other.keys.natural.is_empty());
         let retentions = others.map(|other| other.record_policy().retention);
-        let expires = |operation: &OperationSettings| operation.expiry.covers_requests();
+        let expires = |operation: &OperationSettings| operation.on_unknown.expires_requests();
         RecordPolicy {
             retention: retentions.fold(own.retention, Ord::max),
             expires_unknown: expires(self.settings) && self.lookalikes.enforced().all(expires),

@@ -12,9 +12,7 @@ use super::lookalikes::Lookalikes;
 use super::services::qualify;
 use crate::admission::Rivals;
 use crate::config::operation::lint;
-use crate::config::{
-    ForwardTenant, Operation, OperationSettings, Policy, Protect, Route, RouteMatch, route,
-};
+use crate::config::{ForwardTenant, OperationSettings, Policy, Protect, Route, RouteMatch, route};
 
 /// Maximum operation name length in bytes: a method plus the longest request path.
 pub(crate) const OPERATION_BYTES_MAX: usize = 8 + crate::net::listener::validate::TARGET_BYTES_MAX;
@@ -86,14 +84,13 @@ impl Policy {
     pub(super) fn of_listed<'a>(&'a self, settings: &'a Arc<OperationSettings>) -> RouteMatch<'a> {
         let name = settings.name.as_str().into();
         RouteMatch {
-            operation: settings,
             settings,
             name,
             listed: true,
             path: None,
             is_respelled: false,
             lookalikes: Lookalikes::default(),
-            auth: &self.auth_options,
+            auth: &self.auth,
             service: settings.service.as_deref(),
             at_home: &self.at_home,
             sets: &self.sets,
@@ -201,7 +198,7 @@ impl Policy {
     /// record does not say which route the framework chose.
     pub(crate) fn framework_routes<'a>(&'a self, named: &RouteMatch<'_>) -> Vec<RouteMatch<'a>> {
         let request = route::parse_unlisted(named.name_in_policy());
-        let may_arrive = |route: &Route| match (&named.operation.route, &request) {
+        let may_arrive = |route: &Route| match (&named.settings.route, &request) {
             (Some(received), _) => route.may_arrive_within(received),
             (None, Some((method, path))) => route.may_arrive_at(method, path),
             (None, None) => false,
@@ -212,22 +209,12 @@ impl Policy {
         self.operations.iter().filter(keeps_name).map(|it| self.of_listed(it)).collect()
     }
 
-    /// The settings of every route that is not listed.
-    pub fn unlisted(&self) -> &Operation {
-        &self.unlisted
-    }
-
     /// The listed operations.
-    pub fn operations(&self) -> &[Operation] {
-        &self.views
-    }
-
-    /// Every setting of the listed operations.
-    pub(crate) fn listed(&self) -> impl Iterator<Item = &OperationSettings> {
+    pub fn listed(&self) -> impl Iterator<Item = &OperationSettings> {
         self.operations.iter().map(Arc::as_ref)
     }
 
-    /// Every setting of unlisted routes.
+    /// The settings of unlisted routes.
     pub(crate) fn defaults(&self) -> &OperationSettings {
         &self.unlisted
     }
@@ -239,21 +226,21 @@ impl Policy {
 
     /// Whether a verified source may name any tenant.
     pub(crate) fn accepts_unlisted_tenants(&self) -> bool {
-        let options = &self.auth_options;
+        let auth = &self.auth;
         let names_any = self.auth.trusted_header.is_some()
-            || (self.auth.jwt.is_some() && options.jwt.tenant.is_none())
-            || options.forward.iter().any(|it| matches!(it.tenant, ForwardTenant::Header(_)));
-        names_any && !options.rejects_unlisted
+            || (self.auth.jwt.is_some() && auth.jwt_tenant().is_none())
+            || auth.forward.iter().any(|it| matches!(it.tenant, ForwardTenant::Header(_)));
+        names_any && !auth.rejects_unlisted
     }
 
     /// The tenants that the policy names outside of `[[tenant]]`.
     pub(super) fn fixed_tenants(&self) -> BTreeSet<&str> {
-        let options = &self.auth_options;
+        let auth = &self.auth;
         let mut tenants = BTreeSet::new();
         tenants.extend(self.with_unlisted().filter_map(|each| each.callers.tenant.as_deref()));
-        tenants.extend(options.passthrough.iter().map(|passthrough| &*passthrough.tenant));
-        tenants.extend(options.jwt.tenant.as_deref());
-        if let Some(forward) = &options.forward
+        tenants.extend(auth.passthrough.iter().map(|passthrough| &*passthrough.tenant));
+        tenants.extend(auth.jwt_tenant().map(|tenant| &**tenant));
+        if let Some(forward) = &auth.forward
             && let ForwardTenant::Fixed(tenant) = &forward.tenant
         {
             tenants.insert(&**tenant);
@@ -275,7 +262,7 @@ impl Policy {
     /// The tenants in which a request without a valid credential can store a response.
     pub(crate) fn unverified_tenants(&self) -> BTreeSet<&str> {
         let anonymous = self.with_unlisted().filter_map(|it| it.callers.anonymous_tenant());
-        anonymous.chain(self.auth_options.passthrough.iter().map(|it| &*it.tenant)).collect()
+        anonymous.chain(self.auth.passthrough.iter().map(|it| &*it.tenant)).collect()
     }
 
     /// The base directory for relative paths.

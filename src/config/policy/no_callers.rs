@@ -9,11 +9,11 @@ impl Policy {
     pub(crate) fn no_callers_warning(&self, file: &Path) -> Option<Diagnostic> {
         let has_callers = self.auth.jwt.is_some()
             || self.auth.trusted_header.is_some()
-            || self.auth_options.delegates()
+            || self.auth.delegates()
             || self.tenants.iter().any(|tenant| !tenant.credentials.is_empty())
             || self.with_unlisted().any(|operation| operation.callers.tenant.is_some());
         let protects_routes = self.listed().any(|operation| operation.is_enforced())
-            || (self.protect == Protect::Keyed && self.unlisted().mode == Mode::Enforce);
+            || (self.protect == Protect::Keyed && self.defaults().mode == Mode::Enforce);
         if has_callers || !protects_routes {
             return None;
         }

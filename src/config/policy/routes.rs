@@ -57,7 +57,7 @@ impl Routes {
             let is_open = settings.callers.tenant.is_some() && defaults.callers.tenant.is_none();
             let strict = (is_open || settings.is_observed()).then(|| {
                 let mut strict = settings.clone();
-                (strict.view.mode, strict.callers.needs_credential) = (Mode::Enforce, is_open);
+                (strict.mode, strict.callers.needs_credential) = (Mode::Enforce, is_open);
                 Arc::new(strict)
             });
             entries.extend(settings.routes().enumerate().map(|(position, route)| Entry {
@@ -127,7 +127,7 @@ impl Policy {
         let rank = |entry: &Entry| entry.rank(path);
         // The route of server actions stands for all pages, which another operation's path is not.
         let exact = exact.filter(|own| {
-            self.operations[own.operation].protocol != Protocol::ServerAction
+            self.operations[own.operation].protocol() != Protocol::ServerAction
                 || !respelled
                     .clone()
                     .any(|it| it.operation != own.operation && rank(it) > rank(own))
@@ -186,7 +186,7 @@ impl OperationSettings {
 
     /// Its `match`, followed by its aliases.
     pub(crate) fn routes(&self) -> impl Iterator<Item = &Route> {
-        self.view.route.iter().chain(&self.aliases)
+        self.route.iter().chain(&self.aliases)
     }
 
     /// Whether record names depend on a route parameter.

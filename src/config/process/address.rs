@@ -37,7 +37,7 @@ pub fn parse_upstream(text: &str) -> Result<Uri, &'static str> {
 
 /// The socket address of a listener. A host name is resolved when the listener is bound; the
 /// loopback address stands in for it here.
-pub(super) fn listen_addr(address: &Address) -> SocketAddr {
+fn listen_addr(address: &Address) -> SocketAddr {
     let mut addr = address.socket_or_unspecified();
     if address.host_name().is_some() {
         addr.set_ip(Ipv4Addr::LOCALHOST.into());

@@ -7,35 +7,33 @@ use crate::config::reconcile::ReconcilerSettings;
 use crate::config::syntax::diagnostic::{ConfigError, Diagnostic, Diagnostics};
 use crate::config::syntax::file::document;
 use crate::config::syntax::section::Section;
-use crate::config::{GatewaySettings, Kind, ProcessOptions};
+use crate::config::{GatewaySettings, Kind, RuntimeSettings};
 
 /// The settings of a process that makes up its own cluster, as `oncegate dev` does.
 pub(crate) struct EdgeSettings {
     pub(crate) gateway: GatewaySettings,
-    pub(crate) options: ProcessOptions,
+    pub(crate) runtime: RuntimeSettings,
 }
 
 impl EdgeSettings {
     pub(crate) const TABLES: [&str; 4] = ["gateway", "memory", "reconciler", "webhook"];
 
-    /// Adds the settings in `text` to `options`. Paths are relative to the working directory.
-    pub(crate) fn parse(
-        text: &str,
-        options: ProcessOptions,
-    ) -> Result<(Self, Vec<Diagnostic>), ConfigError> {
+    /// Paths in `text` are relative to the working directory.
+    pub(crate) fn parse(text: &str) -> Result<(Self, Vec<Diagnostic>), ConfigError> {
         let diagnostics = Diagnostics::new(Path::new(""), text).of_kind(Kind::Process);
         let settings = document(&diagnostics, text).and_then(|(table, at)| {
-            Self::read(&Section::new(&diagnostics, "the settings", at, &table, None), options)
+            Self::read(&Section::new(&diagnostics, "the settings", at, &table, None))
         });
         diagnostics.conclude(settings)
     }
 
-    fn read(root: &Section<'_>, mut options: ProcessOptions) -> Option<Self> {
+    fn read(root: &Section<'_>) -> Option<Self> {
         let table = root.require("gateway", root.table("gateway"))?;
-        let gateway = gateway_settings(&table, String::new(), &mut options.gateway)?.settings;
-        options.resources.read_memory(root, Some(gateway.max_request_body));
-        options.reconciler = ReconcilerSettings::read(root)?;
-        options.webhook = webhook::read(root)?;
-        Some(Self { gateway, options })
+        let gateway = gateway_settings(&table, String::new())?.settings;
+        let mut runtime = RuntimeSettings::default();
+        runtime.resources.read_memory(root, Some(gateway.max_request_body));
+        runtime.reconciler = ReconcilerSettings::read(root)?;
+        runtime.webhook = webhook::read(root)?;
+        Some(Self { gateway, runtime })
     }
 }

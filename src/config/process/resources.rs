@@ -15,12 +15,12 @@ const CACHE_MAX: ByteSize = ByteSize::tib(1);
 const LIMIT_MIN: ByteSize = ByteSize::mib(64);
 const LIMIT_MAX: ByteSize = ByteSize::tib(16);
 
+/// `[http]` and `[memory]`.
+///
 /// Unset values follow the number of cores, which respects CPU affinity and cgroup quotas.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ResourceSettings {
-    pub(crate) engine_threads: Option<NonZeroUsize>,
     pub(crate) http_threads: Option<NonZeroUsize>,
-    pub(crate) block_cache: Option<ByteSize>,
     /// Unless it is set, the budget follows the process's memory.
     pub(crate) body_memory: Option<ByteSize>,
     /// A limit that the process cannot see in its cgroup.
@@ -28,11 +28,6 @@ pub(crate) struct ResourceSettings {
 }
 
 impl ResourceSettings {
-    pub(super) fn read_node(&mut self, node: &Section<'_>) {
-        self.engine_threads = threads(node, "engine_threads");
-        self.block_cache = node.size("block_cache", CACHE_MAX).map(|size| size.value);
-    }
-
     /// Reads `[memory]`. `largest` is the gateway's request body limit.
     pub(super) fn read_memory(&mut self, root: &Section<'_>, largest: Option<ByteSize>) {
         let Some(memory) = root.table("memory") else { return };
@@ -57,17 +52,22 @@ impl ResourceSettings {
         }
     }
 
-    /// By default half the cores, however few shards there are at first.
-    pub(crate) fn engine_threads(&self) -> NonZeroUsize {
-        let default = NonZeroUsize::new(cores() / 2);
-        self.engine_threads.or(default).unwrap_or(NonZeroUsize::MIN)
-    }
-
     /// By default all cores but `reserved`, and at least half.
     pub(crate) fn http_threads(&self, reserved: usize) -> usize {
         let default = cores().saturating_sub(reserved).max(cores().div_ceil(2));
         self.http_threads.map_or(default, NonZeroUsize::get)
     }
+}
+
+/// Reads `engine_threads` of `[node]`.
+pub(super) fn engine_threads(node: &Section<'_>) -> NonZeroUsize {
+    let default = NonZeroUsize::new(cores() / 2).unwrap_or(NonZeroUsize::MIN);
+    threads(node, "engine_threads").unwrap_or(default)
+}
+
+/// Reads `block_cache` of `[node]`.
+pub(super) fn block_cache(node: &Section<'_>) -> Option<ByteSize> {
+    node.size("block_cache", CACHE_MAX).map(|size| size.value)
 }
 
 fn threads(section: &Section<'_>, name: &'static str) -> Option<NonZeroUsize> {

@@ -7,7 +7,7 @@ use http::uri::Scheme;
 
 use super::{beside, warn_if_readable};
 use crate::config::syntax::section::Section;
-use crate::config::{Process, ProcessOptions};
+use crate::config::{PeerTlsSettings, Process};
 use crate::net::file_watch::Files;
 use crate::net::tls::fitness::{self, DialedNode, PeerDemands};
 use crate::net::tls::{
@@ -16,21 +16,21 @@ use crate::net::tls::{
 
 impl Process {
     /// What the other processes require of this one's certificate, if it has `[peer_tls]`.
-    pub(crate) fn peer_demands(&self, options: &ProcessOptions) -> Option<PeerDemands> {
+    pub(crate) fn peer_demands(&self) -> Option<PeerDemands> {
         let node = self.node.as_ref().map(|node| DialedNode {
             id: node.id,
-            configured: options.network.peers.get(&node.id).cloned(),
+            configured: self.cluster.addresses.get(&node.id).cloned(),
             data_dir: node.data_dir.clone(),
         });
-        Some(PeerDemands { files: self.peer_tls.clone()?, node })
+        Some(PeerDemands { files: self.peer_tls.as_ref()?.files.clone(), node })
     }
 
     /// Why peers or clients would reject the certificates in this process's files.
-    pub(super) fn certificate_flaws(&self, options: &ProcessOptions) -> BTreeSet<String> {
-        let demands = self.peer_demands(options);
+    pub(super) fn certificate_flaws(&self) -> BTreeSet<String> {
+        let demands = self.peer_demands();
         let gateway = self.gateway.iter().flat_map(|gateway| &gateway.tls);
         let listeners = self.api.tls.iter().chain(gateway).map(|tls| &tls.cert_file);
-        let files = listeners.chain(self.peer_tls.iter().map(|tls| &tls.cert_file));
+        let files = listeners.chain(self.peer_tls.iter().map(|tls| &tls.files.cert_file));
         files.flat_map(|file| fitness::flaws_of_file(file, demands.as_ref())).collect()
     }
 }
@@ -72,7 +72,7 @@ pub(super) fn of_listener(listener: &Section<'_>) -> Option<Option<ServerFiles>>
 }
 
 /// `[peer_tls]`, which may be absent.
-pub(super) fn of_peers(process: &Section<'_>) -> Option<Option<PeerFiles>> {
+pub(super) fn of_peers(process: &Section<'_>) -> Option<Option<PeerTlsSettings>> {
     let Some(section) = process.table("peer_tls") else {
         return (!process.has("peer_tls")).then_some(None);
     };
@@ -81,8 +81,7 @@ pub(super) fn of_peers(process: &Section<'_>) -> Option<Option<PeerFiles>> {
         text.map(|it| it.map(|it| beside(section.findings.file(), it)))
     };
     let (cert_file, key_file, ca_file) = (file("cert_file"), file("key_file"), file("ca_file"));
-    // Validated here; the value is in `NetworkOptions`.
-    section.flag("allow_plaintext");
+    let allow_plaintext = section.flag("allow_plaintext").is_some_and(|flag| flag.value);
     section.finish();
     let key_file = key_file?;
     warn_if_readable(section.findings, &key_file.at, &key_file.value);
@@ -93,7 +92,7 @@ pub(super) fn of_peers(process: &Section<'_>) -> Option<Option<PeerFiles>> {
     };
     let identity = PeerIdentity { files, is_node: process.has("node") };
     match identity.read() {
-        Ok(_) => Some(Some(identity.files)),
+        Ok(_) => Some(Some(PeerTlsSettings { files: identity.files, allow_plaintext })),
         Err(error) => {
             process.wrong_value("peer_tls", &error.to_string());
             None

@@ -19,15 +19,6 @@ const REPLICAS_MAX: usize = 64;
 const TIMEOUT_MIN: Millis = Millis::new(10);
 const TIMEOUT_MAX: Millis = Millis::from_secs(7 * 86_400);
 
-/// The settings of `[gateway]` that the public `GatewaySettings` does not expose.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct GatewayOptions {
-    /// Upstreams by service name. The empty name serves requests that match no service.
-    pub(crate) upstreams: BTreeMap<String, UpstreamSettings>,
-    pub(crate) upstream_timeouts: UpstreamTimeouts,
-    pub(crate) client_timeouts: ClientTimeouts,
-}
-
 /// How to reach the replicas of one API.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UpstreamSettings {
@@ -91,38 +82,45 @@ impl Default for UpstreamTimeouts {
     }
 }
 
-impl GatewayOptions {
-    /// Reports invalid settings, which fails the whole file, and continues with their defaults.
-    pub(crate) fn read(gateway: &Section<'_>, listen: Option<&Address>) -> Self {
-        let mut upstreams = BTreeMap::new();
-        let tables = gateway.tables("service", "[[gateway.service]]", None).unwrap_or_default();
-        if gateway.has("upstream") || tables.is_empty() {
-            upstreams.insert(String::new(), UpstreamSettings::read(gateway, listen));
+/// Reads the upstreams by service name. Like the timeouts, it reports invalid settings, which fails
+/// the whole file, and continues with their defaults.
+pub(super) fn by_service(
+    gateway: &Section<'_>,
+    listen: Option<&Address>,
+) -> BTreeMap<String, UpstreamSettings> {
+    let mut upstreams = BTreeMap::new();
+    let tables = gateway.tables("service", "[[gateway.service]]", None).unwrap_or_default();
+    if gateway.has("upstream") || tables.is_empty() {
+        upstreams.insert(String::new(), UpstreamSettings::read(gateway, listen));
+    }
+    for table in tables {
+        let name = table.require("name", services::name(&table, "name"));
+        let settings = UpstreamSettings::read(&table, listen);
+        if name.is_some_and(|name| upstreams.insert(name.to_owned(), settings).is_some()) {
+            table.wrong_value("name", "is already used by another service");
         }
-        for table in tables {
-            let name = table.require("name", services::name(&table, "name"));
-            let settings = UpstreamSettings::read(&table, listen);
-            if name.is_some_and(|name| upstreams.insert(name.to_owned(), settings).is_some()) {
-                table.wrong_value("name", "is already used by another service");
-            }
-            table.finish();
-        }
-        let (upstream, client) = (UpstreamTimeouts::default(), ClientTimeouts::default());
-        let idle = gateway.duration("upstream_idle_timeout", Millis::new(0)..=TIMEOUT_MAX);
-        Self {
-            upstreams,
-            upstream_timeouts: UpstreamTimeouts {
-                connect: duration(gateway, "upstream_connect_timeout", upstream.connect),
-                idle: idle.map_or(upstream.idle, |idle| idle.value.to_std()),
-                response: duration(gateway, "upstream_response_timeout", upstream.response),
-            },
-            client_timeouts: ClientTimeouts {
-                idle: duration(gateway, "client_idle_timeout", client.idle),
-                body: duration(gateway, "client_body_timeout", client.body),
-                send: duration(gateway, "client_send_timeout", client.send),
-                websocket: duration(gateway, "websocket_idle_timeout", client.websocket),
-            },
-        }
+        table.finish();
+    }
+    upstreams
+}
+
+pub(super) fn upstream_timeouts(gateway: &Section<'_>) -> UpstreamTimeouts {
+    let default = UpstreamTimeouts::default();
+    let idle = gateway.duration("upstream_idle_timeout", Millis::new(0)..=TIMEOUT_MAX);
+    UpstreamTimeouts {
+        connect: duration(gateway, "upstream_connect_timeout", default.connect),
+        idle: idle.map_or(default.idle, |idle| idle.value.to_std()),
+        response: duration(gateway, "upstream_response_timeout", default.response),
+    }
+}
+
+pub(super) fn client_timeouts(gateway: &Section<'_>) -> ClientTimeouts {
+    let default = ClientTimeouts::default();
+    ClientTimeouts {
+        idle: duration(gateway, "client_idle_timeout", default.idle),
+        body: duration(gateway, "client_body_timeout", default.body),
+        send: duration(gateway, "client_send_timeout", default.send),
+        websocket: duration(gateway, "websocket_idle_timeout", default.websocket),
     }
 }
 

@@ -82,10 +82,10 @@ pub(crate) struct LookupRule {
 impl KeyKind {
     /// The key that the gateway and middleware forward for this operation.
     pub(crate) fn of(operation: &OperationSettings) -> Self {
-        if operation.is_key_scoped {
+        if operation.is_key_scoped() {
             return Self::Scoped;
         }
-        let is_derived = operation.forward.derived_key || !operation.natural_key.is_empty();
+        let is_derived = operation.forward.derives_key() || !operation.keys.natural.is_empty();
         if is_derived { Self::Derived } else { Self::Client }
     }
 }
@@ -273,12 +273,12 @@ fn varies(placeholder: &Placeholder, operation: &OperationSettings) -> bool {
 /// Whether the gateway removes or overwrites a client's header of this name.
 fn is_removed(policy: &Policy, name: &HeaderName) -> bool {
     policy.tenant_headers.iter().chain(policy.auth.headers()).any(|it| it == name)
-        && policy.auth_options.trusted_caller.as_ref() != Some(name)
+        && policy.auth.trusted_caller() != Some(name)
 }
 
 /// Whether a tenant can have callers that must not receive each other's responses.
 fn has_separate_callers(policy: &Policy, operation: &OperationSettings) -> bool {
-    let (auth, callers) = (&policy.auth_options, &operation.callers);
+    let (auth, callers) = (&policy.auth, &operation.callers);
     let has_identified = || {
         policy.auth != Default::default()
             || auth.delegates()
@@ -297,7 +297,7 @@ pub(crate) fn tenants_with_strangers<'a>(
     policy: &'a Policy,
     operation: &'a OperationSettings,
 ) -> BTreeSet<&'a str> {
-    let passthrough = policy.auth_options.passthrough.as_ref();
+    let passthrough = policy.auth.passthrough.as_ref();
     let rotating = passthrough.filter(|it| it.rotation == Rotation::Rotating).map(|it| &*it.tenant);
 
     let mut sharing = vec![operation];
@@ -313,7 +313,7 @@ pub(crate) fn tenants_with_strangers<'a>(
 /// The names of the operation's only tenant, or `None` if it can have several. A webhook that
 /// arrives through middleware belongs to the application's tenant instead of the operation's.
 fn tenants(policy: &Policy, operation: &OperationSettings) -> Option<BTreeSet<String>> {
-    let (auth, callers) = (&policy.auth_options, &operation.callers);
+    let (auth, callers) = (&policy.auth, &operation.callers);
     let listed = policy.tenants.iter().filter(|tenant| {
         !callers.ignores_credentials || tenant.credentials.iter().any(|it| it.claims)
     });
@@ -327,7 +327,7 @@ fn tenants(policy: &Policy, operation: &OperationSettings) -> Option<BTreeSet<St
             ForwardTenant::Header(_) => None,
         });
         let passed_through = auth.passthrough.as_ref().map(|it| &it.tenant);
-        let fixed = auth.jwt.tenant.iter().chain(forwarded).chain(passed_through);
+        let fixed = auth.jwt_tenant().into_iter().chain(forwarded).chain(passed_through);
         names.extend(fixed.chain(&callers.tenant).map(|it| &**it));
     }
     let is_single = names.len() <= 1 && !policy.disabled.tenants;

@@ -30,7 +30,7 @@ fn settings_match_their_reference() {
     let [process_file, shared, operation, list] = files.collect::<Vec<_>>()[..] else {
         panic!("the page shows a process file, what operations share, an operation and a list")
     };
-    assert_eq!(policy(list).unwrap().operations().len(), 3);
+    assert_eq!(policy(list).unwrap().listed().count(), 3);
     let dir = process_dir(process_file);
     fs::write(dir.path().join("jwks.json"), jwks(&[Key::ed().jwk("k")])).unwrap();
     let (_, warnings) = Process::load(&dir.path().join("oncegate.toml")).unwrap();

@@ -32,7 +32,7 @@ fn request_and_response_body_limits_have_defaults() {
     assert_eq!(gateway(text).answers_from, ResponseSource::Application);
     let kept = |size: &str| policy(&operation(&format!("max_snapshot = \"{size}\"")));
     let most = kept("1MiB").unwrap();
-    let most = most.matching(&Method::POST, "/v1/x").operation.max_snapshot;
+    let most = most.matching(&Method::POST, "/v1/x").settings.max_snapshot;
     assert_eq!(most, ByteSize::mib(1));
     assert!(kept("1025KiB").unwrap_err().contains("error[out-of-range]"));
 }
@@ -73,15 +73,15 @@ fn a_derived_key_fits_every_downstream_and_frees_the_clients_key() {
     let derived = "forward = { key = \"derived\" }\n";
     let of = |text: &str| {
         let policy = policy(&operation(&format!("{derived}{text}"))).unwrap();
-        let operation = policy.matching(&Method::POST, "/v1/x").operation.clone();
-        (operation.forward.derived_key, operation.key_max)
+        let operation = policy.matching(&Method::POST, "/v1/x").settings.clone();
+        (operation.forward.derives_key(), operation.key_max)
     };
     assert_eq!(of("downstream = [{ key_max = 36 }]"), (true, 255));
     assert_eq!(of("downstream = [{ key_max = 36 }]\nkey_max = 300"), (true, 300));
     let short = operation(&format!("{derived}downstream = [{{ key_max = 35 }}]"));
     assert_refused(&short, "derived-key-above-downstream");
     let defaults = "[defaults]\nforward = { key = \"derived\" }\n";
-    assert!(policy(defaults).unwrap().matching(&Method::POST, "/").operation.forward.derived_key);
+    assert!(policy(defaults).unwrap().matching(&Method::POST, "/").settings.forward.derives_key());
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn unknown_outcome_is_never_released_under_a_derived_key() {
     let downstream = "downstream = [{ idempotent = true }]\n";
     let retryable = |lines: &str| {
         let policy = policy(&operation(&format!("{downstream}{lines}"))).unwrap();
-        let store = &policy.matching(&Method::POST, "/v1/x").operation.store;
+        let store = &policy.matching(&Method::POST, "/v1/x").settings.store;
         classify(store, ResponseSource::Application, 502, Some(b"retryable"), false, 1)
     };
     assert_eq!(retryable("store = { \"502\" = \"release\" }"), Effect::Release);
@@ -156,7 +156,7 @@ fn upstream_tls_uses_the_configured_ca_file() {
     let authority = params.self_signed(&key).unwrap().pem();
     let secure = "upstream = \"https://a.example\"\nupstream_ca_file = \"ca.pem\"";
     let (process, _) = process_with(&authority, secure).unwrap();
-    assert!(process.gateway.unwrap().upstream_tls.is_some());
+    assert!(process.gateway.unwrap().upstreams[""].tls.is_some());
     for (ca, upstream, message) in [
         ("", secure, "contains no certificate"),
         ("-----BEGIN CERTIFICATE-----\n!\n-----END CERTIFICATE-----\n", secure, "as PEM"),
@@ -219,7 +219,9 @@ fn peer_tls_is_enabled_by_its_table() {
         key_file.display(),
         ca_file.display()
     );
-    let read = |table: &str| process(&format!("{PROCESS}{table}")).map(|(read, _)| read.peer_tls);
+    let read = |table: &str| {
+        process(&format!("{PROCESS}{table}")).map(|(read, _)| read.peer_tls.map(|tls| tls.files))
+    };
     assert_eq!(read("").unwrap(), None);
     let files = crate::net::tls::PeerFiles { cert_file, key_file, ca_file };
     assert_eq!(read(&table).unwrap(), Some(files));

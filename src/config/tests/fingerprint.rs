@@ -6,7 +6,7 @@ use super::*;
 fn fingerprint_rules_are_parsed() {
     let of = |lines: &str| {
         let policy = policy(&operation(lines)).unwrap();
-        policy.matching(&Method::POST, "/v1/x").operation.fingerprint.clone()
+        policy.matching(&Method::POST, "/v1/x").settings.fingerprint.clone()
     };
     assert!(of("").are_default());
     assert!(of("fingerprint = { ignore = [], only = [] }").are_default());
@@ -18,8 +18,8 @@ fn fingerprint_rules_are_parsed() {
     );
     let defaults = "[defaults]\nfingerprint = { only = [\"/a\"] }\n";
     let with_defaults = policy(&(defaults.to_owned() + &operation(""))).unwrap();
-    let listed = &with_defaults.matching(&Method::POST, "/v1/x").operation.fingerprint;
-    let unlisted = &with_defaults.matching(&Method::POST, "/other").operation.fingerprint;
+    let listed = &with_defaults.matching(&Method::POST, "/v1/x").settings.fingerprint;
+    let unlisted = &with_defaults.matching(&Method::POST, "/other").settings.fingerprint;
     assert_eq!((listed, unlisted), (&of("fingerprint = { only = [\"/a\"] }"), listed));
 }
 

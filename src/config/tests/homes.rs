@@ -69,11 +69,11 @@ fn survive_defaults_to_region_and_needs_an_upgraded_cluster() {
 
     let with = |value: &str| HOMES.replace("shards = 8", &format!("shards = 8, survive = {value}"));
     let mut confined = policy(&with("\"zone\"")).unwrap();
-    assert_eq!(["eu", "us"].map(|home| confined.survive(home)), [Survive::Zone, Survive::Region]);
+    assert_eq!([0, 1].map(|home| confined.homes[home].survive), [Survive::Zone, Survive::Region]);
     assert_refused(&with("\"rack\""), "wrong-value");
     assert_eq!(setting_after_0_2(HOMES), None);
     assert_eq!(setting_after_0_2(&with("\"region\"")).as_deref(), Some("homes.survive"));
 
     confined.place_homes(&policy(&HOMES.replace("eu-west", "moon")).unwrap().home_placements());
-    assert_eq!((confined.survive("eu"), &*confined.homes[0].prefer), (Survive::Region, "moon"));
+    assert_eq!((confined.homes[0].survive, &*confined.homes[0].prefer), (Survive::Region, "moon"));
 }

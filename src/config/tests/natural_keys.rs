@@ -4,9 +4,9 @@ use super::*;
 
 const KEYED: &str = "natural_key = [\"/order_id\", \"/lines/0/sku\"]\n";
 
-fn read(lines: &str) -> Operation {
+fn read(lines: &str) -> Arc<OperationSettings> {
     let policy = policy(&operation(&format!("{KEYED}{lines}"))).unwrap();
-    policy.matching(&Method::POST, "/v1/x").operation.clone()
+    policy.matching(&Method::POST, "/v1/x").settings.clone()
 }
 
 fn refused(lines: &str, rule: &str) {
@@ -15,7 +15,7 @@ fn refused(lines: &str, rule: &str) {
 
 #[test]
 fn members_are_read_in_their_order() {
-    let members: Vec<_> = read("").natural_key.iter().map(ToString::to_string).collect();
+    let members: Vec<_> = read("").keys.members.iter().map(ToString::to_string).collect();
     assert_eq!(members, ["/order_id", "/lines/0/sku"]);
     for (lines, rule) in [
         ("natural_key = [\"order_id\"]", "wrong-value"),
@@ -74,11 +74,11 @@ fn operations_about_one_thing_share_no_keys_unless_they_say_so() {
         assert_eq!(read(&profile).scope, KeyScope::Route);
         assert_eq!(read(&format!("{profile}scope = \"account\"")).scope, KeyScope::Account);
         let plain = policy(&operation(&profile)).unwrap();
-        assert_eq!(plain.matching(&Method::POST, "/v1/x").operation.scope, KeyScope::Account);
+        assert_eq!(plain.matching(&Method::POST, "/v1/x").settings.scope, KeyScope::Account);
     }
     let defaults = "[defaults]\nscope = \"account\"\n".to_owned() + &operation(KEYED);
     let policy = policy(&defaults).unwrap();
-    assert_eq!(policy.matching(&Method::POST, "/v1/x").operation.scope, KeyScope::Route);
+    assert_eq!(policy.matching(&Method::POST, "/v1/x").settings.scope, KeyScope::Route);
 }
 
 #[test]

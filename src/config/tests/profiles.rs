@@ -1,11 +1,11 @@
 //! Tests for profile defaults and overrides.
 
-use crate::problem::ErrorBody;
+use crate::problem::{ErrorBody, Style};
 
 use super::*;
 
-fn read(text: &str) -> Operation {
-    policy(text).unwrap().matching(&Method::POST, "/v1/x").operation.clone()
+fn read(text: &str) -> Arc<OperationSettings> {
+    policy(text).unwrap().matching(&Method::POST, "/v1/x").settings.clone()
 }
 
 #[test]
@@ -92,16 +92,23 @@ fn money_fails_closed_whatever_the_defaults_say() {
     let of = |text: &str| read(text).on_unknown;
     let downstream = "downstream = [{ idempotent = true, retention = \"30d\" }]\n";
     let defaults = format!("[defaults]\non_unknown = \"takeover\"\n{downstream}");
-    let taken_over = OnUnknown::Takeover {
+    let taken_over = UnknownRule::Takeover {
         downstream_retention: Millis::from_secs(30 * 86_400),
         by_client_key: true,
     };
     assert_eq!(of(&format!("{defaults}{}", operation(""))), taken_over);
-    assert_eq!(of(&format!("{defaults}{}", operation("money = true"))), OnUnknown::FailClosed);
+    assert_eq!(of(&format!("{defaults}{}", operation("money = true"))), UnknownRule::FailClosed);
     let own = operation(&format!("money = true\non_unknown = \"takeover\"\n{downstream}"));
     assert_eq!(of(&own), taken_over);
     let alone = operation("money = true\non_unknown = \"takeover\"");
     assert_refused(&alone, "takeover-needs-idempotent-downstream");
+}
+
+#[test]
+fn misspelled_profile_is_the_only_error() {
+    let text = operation("profile = 'strype'\nretention = '30d'\nlease = '5s'");
+    let refused = Policy::parse(Path::new("policy.toml"), &text).unwrap_err();
+    assert_eq!(Vec::from_iter(refused.findings.iter().map(|it| it.rule)), ["wrong-value"]);
 }
 
 #[test]

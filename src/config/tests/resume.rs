@@ -10,9 +10,9 @@ fn resume_takes_the_shortest_provider_retention_or_a_day() {
         ("money = true\ndownstream = [{ retention = '30d' }, { retention = '6h' }]", 21_600),
     ] {
         let policy = policy(&operation(&format!("{RESUME}{lines}"))).unwrap();
-        let resume = policy.matching(&Method::POST, "/v1/x").settings.resume;
+        let resume = policy.matching(&Method::POST, "/v1/x").settings.resume();
         assert_eq!(resume.map(|it| it.provider), Some(Millis::from_secs(seconds)), "{lines}");
-        assert_eq!(policy.matching(&Method::POST, "/other").settings.resume, None);
+        assert_eq!(policy.matching(&Method::POST, "/other").settings.resume(), None);
     }
 }
 
@@ -39,7 +39,7 @@ fn resume_warns_of_credentials_that_can_change() {
 fn takeover_with_money_accepts_a_provider_that_keeps_keys_for_a_day() {
     let lines = "money = true\non_unknown = 'takeover'\ndownstream = [{ idempotent = true }]";
     let policy = policy(&operation(lines)).unwrap();
-    let terms = policy.matching(&Method::POST, "/v1/x").operation.record_policy();
+    let terms = policy.matching(&Method::POST, "/v1/x").settings.record_policy();
     let last = terms.takeover_until(protocol::Timestamp::ZERO, Millis::from_secs(10)).unwrap();
     assert_eq!(last.as_millis(), (86_400 - 70) * 1000);
 }

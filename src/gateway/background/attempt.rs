@@ -208,7 +208,7 @@ impl Gateway {
         match self.identity(&original.head, route).await {
             Err(problem)
                 if problem.code() == Code::Unauthenticated
-                    && route.settings.resume.is_some_and(|it| it.keeps_identity)
+                    && route.settings.resume().is_some_and(|it| it.keeps_identity)
                     && self.shared.tenants.accepts_tokens_of(&original.identity) =>
             {
                 Ok(original.identity.clone())

@@ -55,7 +55,7 @@ impl Buffered {
             None if matches!(extent, Extent::Nothing | Extent::WholeIfSmall) => {}
             None => return Err(TooLarge { limit }.into()),
         }
-        let message = settings.protocol.message(&request.content.body);
+        let message = settings.protocol().message(&request.content.body);
         if message.role() == Role::Harmless || is_keyed(settings, &request.headers) {
             return Ok(BodyFacts { message, key: FieldKey::Absent });
         }

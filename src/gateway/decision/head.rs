@@ -13,7 +13,7 @@ use crate::service::naming::key::brings_key;
 
 /// Whether a request has a key or must have one, whatever its body holds.
 pub(super) fn is_keyed(settings: &OperationSettings, headers: &HeaderMap) -> bool {
-    brings_key(headers, settings) || settings.required || !settings.natural_key.is_empty()
+    brings_key(headers, settings) || settings.required || !settings.keys.natural.is_empty()
 }
 
 impl Routed<'_> {
@@ -40,7 +40,7 @@ impl Routed<'_> {
     /// How much of the body can change `coverage`, or `None` if that is final.
     pub(super) fn extent(&self, coverage: Coverage) -> Option<Extent> {
         let (settings, headers) = (self.route.settings, &self.head.headers);
-        let (protocol, fields) = (settings.protocol, &settings.keys.client);
+        let (protocol, fields) = (settings.protocol(), &settings.keys.client);
         let needs_body = match coverage {
             Coverage::Protected | Coverage::Unprotected(Reason::Keyless)
                 if protocol.has_envelope() =>

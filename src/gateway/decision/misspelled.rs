@@ -98,11 +98,11 @@ fn can_stand_in(actual: &OperationSettings, intended: &OperationSettings) -> boo
     };
     let keeps_key = (intended.keys.natural.is_empty()
         || intended.keys.natural == actual.keys.natural)
-        && (actual.forward.derived_key || !intended.forward.derived_key);
+        && (actual.forward.derives_key() || !intended.forward.derives_key());
 
-    let resumes_alike = actual.resume.is_some() == intended.resume.is_some();
-    let takes_over_safely =
-        actual.on_unknown == OnUnknown::FailClosed || actual.on_unknown == intended.on_unknown;
+    let resumes_alike = actual.resume().is_some() == intended.resume().is_some();
+    let takes_over_safely = actual.on_unknown.stored() == OnUnknown::FailClosed
+        || actual.on_unknown == intended.on_unknown;
 
     intended.scope_by.iter().all(keeps_apart) && keeps_key && resumes_alike && takes_over_safely
 }

@@ -13,10 +13,9 @@ use tokio::sync::Notify;
 
 use super::*;
 use crate::admission::{BodyMemory, ExecutionSlots};
-use crate::config::OperationSettings;
-use crate::config::{CallerKind, Operation};
+use crate::config::{CallerKind, OperationSettings};
 use crate::gateway::headers::ForwardedKey;
-use crate::gateway::tests::operation;
+use crate::gateway::tests::settings;
 use crate::gateway::tests::stub::{Step, Stub, TIMEOUT};
 use crate::protocols::effect::EffectRules;
 use crate::service::backend::tests::{Fault, Kind, MemoryBackend};
@@ -32,7 +31,7 @@ const CREATED: &str = "HTTP/1.1 201 Created\r\ncontent-type: application/json\r\
 struct Bench {
     backend: MemoryBackend,
     upstream: Upstream,
-    operation: Operation,
+    operation: OperationSettings,
     key: &'static str,
     /// Dropped to simulate a client disconnect.
     client: Option<Arc<()>>,
@@ -54,12 +53,12 @@ impl Bench {
         let uri = format!("http://{address}").parse().unwrap();
         let upstream = Upstream::new(&uri, None, Arc::new(move || clock.boot()));
         let lease = protocol::lease::LEASE_MIN;
-        let operation = Operation { lease, ..operation() };
+        let operation = OperationSettings { lease, ..settings() };
         let (client, waiting) = ClientPresence::new();
         Self { backend, upstream, operation, key: "k", client: Some(client), waiting }
     }
 
-    fn with(mut self, change: impl FnOnce(&mut Operation)) -> Self {
+    fn with(mut self, change: impl FnOnce(&mut OperationSettings)) -> Self {
         change(&mut self.operation);
         self
     }
@@ -122,22 +121,15 @@ impl Bench {
                 body: Bytes::from_static(body.as_bytes()),
             },
             store_policy: StorePolicy::new(&self.operation, self.effect_rules(), memory()),
-            terms: crate::gateway::pipeline::response_options(
-                &self.settings(),
-                &Default::default(),
-            ),
+            terms: crate::gateway::pipeline::response_options(&self.operation, &Default::default()),
             waiting: self.waiting.clone(),
             reservation: None,
             claimant: None,
         }
     }
 
-    fn settings(&self) -> OperationSettings {
-        OperationSettings { view: self.operation.clone(), ..crate::gateway::tests::settings() }
-    }
-
     fn effect_rules(&self) -> EffectRules {
-        EffectRules::new(&self.settings(), CallerKind::Verified, ResponseSource::Application)
+        EffectRules::new(&self.operation, CallerKind::Verified, ResponseSource::Application)
     }
 
     fn start(&self, body: &'static str) -> oneshot::Receiver<Reply> {

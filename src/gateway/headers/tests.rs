@@ -15,7 +15,7 @@ fn headers(lines: &[(&'static str, &'static str)]) -> HeaderMap {
 }
 
 fn caller(tenant_header: Option<&HeaderName>) -> Caller<'_> {
-    static NO_AUTH: AuthSettings = AuthSettings { jwt: None, trusted_header: None };
+    static NO_AUTH: std::sync::LazyLock<AuthSettings> = std::sync::LazyLock::new(Default::default);
     static NO_TENANTS: std::sync::LazyLock<Tenants> = std::sync::LazyLock::new(Tenants::default);
     static PLAIN: std::sync::LazyLock<Policy> = std::sync::LazyLock::new(|| policy(""));
     Caller {
@@ -244,15 +244,17 @@ fn upstream_cannot_forge_gateway_headers() {
 fn trusted_gateway_headers_are_not_forwarded() {
     let name = HeaderName::from_static("x-tenant");
     let auth = AuthSettings {
-        jwt: None,
         trusted_header: Some(crate::config::TrustedHeader {
             name: name.clone(),
+            caller: None,
             secret: Some(crate::config::SharedSecret {
                 header: HeaderName::from_static("x-secret"),
-                sha256: [0; 32],
+                sha256: vec![[0; 32]],
+                is_list: false,
             }),
             client_names: Vec::new(),
         }),
+        ..AuthSettings::default()
     };
     let client = headers(&[
         ("x-tenant", "other"),

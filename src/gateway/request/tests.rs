@@ -15,7 +15,7 @@ fn a_key_is_found_in_any_accepted_header() {
         head(Request::post("/").header(name, value)).headers
     };
     let mut operation = settings();
-    operation.view.headers = accepted.to_vec();
+    operation.headers = accepted.to_vec();
     let sent = sent_key(&with("x-key", "\"a b\""), &operation).unwrap();
     assert_eq!((sent.key.as_str(), sent.raw.as_bytes()), ("a b", &b"\"a b\""[..]));
     assert!(brings_key(&with("x-key", ""), &operation));
@@ -29,7 +29,7 @@ fn a_key_is_found_in_any_accepted_header() {
 #[test]
 fn an_operation_may_take_quoted_keys_only() {
     let mut operation = settings();
-    operation.view.quoted_keys = true;
+    operation.quoted_keys = true;
     let sent = |value: &'static str| {
         let headers = head(Request::post("/").header("idempotency-key", value)).headers;
         sent_key(&headers, &operation).map(|sent| sent.key.as_str().to_owned())

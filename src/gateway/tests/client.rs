@@ -16,7 +16,7 @@ use super::{API_KEY, policy};
 use crate::admission::BodyMemory;
 use crate::admission::{EXECUTIONS_MIN, ExecutionSlots};
 use crate::auth::tenant::Tenants;
-use crate::config::process::upstream::GatewayOptions;
+use crate::config::process::upstream::UpstreamSettings;
 use crate::config::{GatewaySettings, Policy};
 use crate::gateway::Gateway;
 use crate::gateway::Upstreams;
@@ -87,19 +87,21 @@ impl Served {
         let tenants = Tenants::new(&policy);
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
+        let url = format!("{scheme}://{upstream}").parse().unwrap();
         let settings = GatewaySettings {
-            listen: address,
-            upstream: format!("{scheme}://{upstream}").parse().unwrap(),
+            listen: address.into(),
+            upstreams: Default::default(),
+            fallback_upstream: UpstreamSettings::single(&url, tls.as_ref()),
+            upstream_timeouts: Default::default(),
+            client_timeouts: Default::default(),
             region: "here".into(),
             answers_from: ResponseSource::Application,
             max_request_body: ByteSize::kib(64),
             finish_within: Duration::ZERO,
-            upstream_tls: tls,
             tls: None,
         };
         let store = backend.store();
-        let (options, unlimited) = (GatewayOptions::default(), Semaphore::MAX_PERMITS);
-        let upstreams = Upstreams::new(&settings, &options, unlimited, 0, store.boot_clock());
+        let upstreams = Upstreams::new(&settings, Semaphore::MAX_PERMITS, 0, store.boot_clock());
         let slots = Arc::new(ExecutionSlots::new(EXECUTIONS_MIN));
         let gateway =
             Gateway::new(store, policy, tenants, settings, memory, slots, upstreams.into());

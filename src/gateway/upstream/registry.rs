@@ -7,7 +7,6 @@ use cluster::ServiceChecks;
 
 use super::Upstream;
 use super::pool::Pool;
-use crate::config::process::upstream::{GatewayOptions, UpstreamSettings};
 use crate::config::{GatewaySettings, Policy};
 use crate::service::backend::BootClock;
 
@@ -17,36 +16,30 @@ pub(crate) struct Upstreams {
     /// Serves all services if `by_service` is empty, as in `oncegate dev`. Otherwise it has no
     /// replicas: a service without an address can replay, but cannot execute.
     fallback: Upstream,
-    options: GatewayOptions,
+    settings: GatewaySettings,
 }
 
 impl Upstreams {
-    /// Allows `connections` open connections, of which `tunnels` may be WebSocket tunnels. The
-    /// upstream in `settings` is used if `options` has none.
+    /// Allows `connections` open connections, of which `tunnels` may be WebSocket tunnels.
     pub(crate) fn new(
         settings: &GatewaySettings,
-        options: &GatewayOptions,
         connections: usize,
         tunnels: usize,
         clock: BootClock,
     ) -> Self {
-        let pool = Arc::new(Pool::new(options.upstream_timeouts, connections, tunnels, clock));
-        let fallback = match options.upstreams.is_empty() {
-            true => UpstreamSettings::single(&settings.upstream, settings.upstream_tls.as_ref()),
-            false => UpstreamSettings::default(),
-        };
-        let upstreams = options.upstreams.iter();
+        let pool = Arc::new(Pool::new(settings.upstream_timeouts, connections, tunnels, clock));
+        let upstreams = settings.upstreams.iter();
         let upstreams =
             upstreams.map(|(name, it)| (name.clone(), Upstream::start(name, it, &pool)));
         Self {
             by_service: upstreams.collect(),
-            fallback: Upstream::start("", &fallback, &pool),
-            options: options.clone(),
+            fallback: Upstream::start("", &settings.fallback_upstream, &pool),
+            settings: settings.clone(),
         }
     }
 
     pub(crate) fn has_health_checks(&self) -> bool {
-        self.options.upstreams.values().any(|upstream| upstream.health_check.is_some())
+        self.settings.upstreams.values().any(|upstream| upstream.health_check.is_some())
     }
 
     /// The results of the health checks. A service without one neither passes nor has an outage.

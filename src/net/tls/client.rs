@@ -17,14 +17,14 @@ const ALPN: &[u8] = b"http/1.1";
 
 /// Trusted CAs and an optional client certificate. Clones share the configuration.
 #[derive(Clone)]
-pub struct ClientTls {
+pub(crate) struct ClientTls {
     config: Arc<ClientConfig>,
     in_use: InUse,
 }
 
 /// A certificate and its private key.
 #[derive(Clone, Copy, Debug)]
-pub struct Identity<'a> {
+pub(crate) struct Identity<'a> {
     /// The PEM certificate chain, leaf first.
     pub cert_file: &'a Path,
     /// The PEM private key.
@@ -38,7 +38,10 @@ impl ClientTls {
     /// # Errors
     ///
     /// Fails if there are no CAs, or a file is unreadable or invalid.
-    pub fn new(ca_file: Option<&Path>, identity: Option<Identity<'_>>) -> Result<Self, TlsError> {
+    pub(crate) fn new(
+        ca_file: Option<&Path>,
+        identity: Option<Identity<'_>>,
+    ) -> Result<Self, TlsError> {
         let mut in_use = InUse::default();
         let roots = ca_file.map_or_else(system_roots, |file| in_use.authorities(file))?;
         let builder = ClientConfig::builder_with_provider(provider())

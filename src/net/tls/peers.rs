@@ -17,7 +17,7 @@ use crate::net::file_watch::{Files, Watched};
 
 /// The files configured in `[peer_tls]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PeerFiles {
+pub(crate) struct PeerFiles {
     /// This process's PEM certificate chain, leaf first.
     pub cert_file: PathBuf,
     /// The PEM private key.

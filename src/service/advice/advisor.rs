@@ -121,7 +121,7 @@ impl Advisor {
             return self.note(Symptom::OtherCredential, 0);
         }
 
-        let is_plain_call = self.settings.protocol == Protocol::Http
+        let is_plain_call = self.settings.protocol() == Protocol::Http
             && input.request().is_some_and(|request| is_json_rpc(&request.content.body));
         if !is_plain_call {
             return;
@@ -210,7 +210,7 @@ impl Advisor {
 
     /// Whether a stream reaches the client as it arrives.
     fn is_live(&self) -> bool {
-        self.settings.stream || self.settings.protocol.relays_progress()
+        self.settings.stream || self.settings.protocol().relays_progress()
     }
 
     /// A stream was still open this long after its request was sent.

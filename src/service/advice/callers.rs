@@ -36,14 +36,13 @@ pub(super) fn admit(subject: Subject<'_>, headers: &HeaderMap) -> Option<String>
     if may_admit_guests(subject) {
         return Some(guest_table(subject));
     }
-    let may_rotate =
-        subject.policy.auth_options.delegates() && subject.settings.isolate == Isolate::Tenant;
+    let may_rotate = subject.policy.auth.delegates() && subject.settings.isolate == Isolate::Tenant;
     passthrough(subject, &[]).filter(|_| may_rotate)
 }
 
 /// Whether the route can get a `tenant`, with the mode of authentication as it is.
 pub(super) fn may_admit_guests(subject: Subject<'_>) -> bool {
-    let auth = &subject.policy.auth_options;
+    let auth = &subject.policy.auth;
     let settings = subject.settings;
     let keeps_record = match auth.rotation() {
         Some(Rotation::Rotating) => settings.isolate == Isolate::Tenant,
@@ -83,7 +82,7 @@ pub(super) fn unlisted<'a>(subject: Subject<'_>, sent: &'a [String]) -> Option<V
 
     // A request with one of these headers is never a guest's. Its cookies are beside the point, and
     // as credentials they would tie each guest's retries to them.
-    let headers = [&AUTHORIZATION, subject.policy.auth_options.api_key_header()];
+    let headers = [&AUTHORIZATION, subject.policy.auth.api_key_header()];
     let is_refused = headers.iter().any(|name| sent.contains(&format!("header:{name}")));
     let is_header = |name: &&String| name.starts_with("header:") && *name != ALL_COOKIES;
     (is_refused && !callers.ignores_credentials).then(|| sent.iter().filter(is_header).collect())
@@ -91,7 +90,7 @@ pub(super) fn unlisted<'a>(subject: Subject<'_>, sent: &'a [String]) -> Option<V
 
 /// The entries of `from`.
 pub(super) fn listed(policy: &Policy) -> Vec<String> {
-    policy.auth_options.delegated_sources().iter().map(source_name).collect()
+    policy.auth.delegated_sources().iter().map(source_name).collect()
 }
 
 /// The entries that `from` may lack for a request. [`ALL_COOKIES`] stands for cookies whose names
@@ -115,7 +114,7 @@ pub(super) fn likely_credentials(subject: Subject<'_>, headers: &HeaderMap) -> V
 /// Rotating passthrough, with the policy's credentials and the `added` ones. `None` if some route
 /// needs what the present mode gives it.
 pub(super) fn passthrough(subject: Subject<'_>, added: &[CredentialSource]) -> Option<String> {
-    let auth = &subject.policy.auth_options;
+    let auth = &subject.policy.auth;
     let merges_tenants =
         auth.forward.iter().any(|forward| matches!(forward.tenant, ForwardTenant::Header(_)));
     let suits = |route: &OperationSettings| {
@@ -159,7 +158,7 @@ fn credentials(subject: Subject<'_>, headers: &HeaderMap) -> Vec<CredentialSourc
     let mut sources = Vec::from_iter(names.map(header_source));
 
     // If the policy knows the session's cookie, the others are preferences and the like.
-    let listed = subject.policy.auth_options.delegated_sources().iter();
+    let listed = subject.policy.auth.delegated_sources().iter();
     let known = listed.filter(|source| {
         cookies(headers).any(|(name, _)| may_hold_credential(std::slice::from_ref(source), name))
     });
@@ -187,7 +186,7 @@ pub(super) fn header_source(name: &HeaderName) -> CredentialSource {
 /// The tenant of the policy's users. Guests need the same one, so that a retry that has gained a
 /// session cookie does not run again.
 pub(super) fn tenant(subject: Subject<'_>) -> &str {
-    let auth = &subject.policy.auth_options;
+    let auth = &subject.policy.auth;
     match (&auth.passthrough, auth.forward.as_ref().map(|forward| &forward.tenant)) {
         (Some(passthrough), _) => &passthrough.tenant,
         (None, Some(ForwardTenant::Fixed(tenant))) => tenant,

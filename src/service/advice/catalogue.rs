@@ -61,7 +61,7 @@ pub(super) fn entry(subject: Subject<'_>, symptom: &Symptom, seen: Evidence<'_>)
 fn buffered_stream(subject: Subject<'_>) -> Option<Entry> {
     let settings = subject.settings;
     // A client that has part of a response could not get that of a resend.
-    if settings.stream || settings.resume.is_some() || subject.keeps_no_body() {
+    if settings.stream || settings.resume().is_some() || subject.keeps_no_body() {
         return None;
     }
     Some(Entry {
@@ -146,12 +146,12 @@ fn oversized_response(subject: Subject<'_>) -> Option<Entry> {
 
 fn json_rpc_id(subject: Subject<'_>) -> Option<Entry> {
     let settings = subject.settings;
-    if settings.protocol == Protocol::JsonRpc {
+    if settings.protocol() == Protocol::JsonRpc {
         return None;
     }
 
     // A route has one profile, and another one may supply its key header, scope and retention.
-    let present = settings.profile_name();
+    let present = settings.profile.name();
     let remedy = if present == Profile::Default.name() {
         "Does the route get only single JSON-RPC calls with an ID, each with a new key? If so, set \
          profile = \"json-rpc\" in its [[operation]], which ignores the ID."
@@ -175,7 +175,7 @@ fn json_rpc_id(subject: Subject<'_>) -> Option<Entry> {
 }
 
 fn keyed_batch(subject: Subject<'_>) -> Option<Entry> {
-    (subject.settings.protocol == Protocol::JsonRpc).then(|| Entry {
+    (subject.settings.protocol() == Protocol::JsonRpc).then(|| Entry {
         symptom: "A key came with a batch, or with another body that is no JSON-RPC call.".into(),
         cost: "It gets 400, and never reaches the API.".into(),
         remedy: "Do your own clients send batches? If so, let them send each call by itself, \

@@ -20,7 +20,7 @@ pub(super) fn for_changing_callers(policy: &Policy) -> &'static str {
     let has_api_keys = policy.tenants.iter().any(|tenant| !tenant.credentials.is_empty());
     let verifies =
         has_api_keys || policy.auth.jwt.is_some() || policy.auth.trusted_header.is_some();
-    if verifies || policy.auth_options.rotation() != Some(Rotation::Rotating) {
+    if verifies || policy.auth.rotation() != Some(Rotation::Rotating) {
         " A retry that has gained a credential, or has another kind, runs again, unless \
          \"rotating\" passthrough with one \"tenant\" admits both attempts."
     } else {

@@ -30,13 +30,13 @@ pub(super) fn sets_needed(
     sent: &HeaderMap,
     response: &HeaderMap,
 ) -> bool {
-    let sources = policy.auth_options.delegated_sources();
+    let sources = policy.auth.delegated_sources();
     let is_sent_header = |source: &CredentialSource| match source {
         CredentialSource::Header(name) => sent.contains_key(name),
         CredentialSource::Cookie(_) | CredentialSource::AllCookies => false,
     };
     let has_token = sent.contains_key(AUTHORIZATION)
-        || sent.contains_key(policy.auth_options.api_key_header())
+        || sent.contains_key(policy.auth.api_key_header())
         || sources.iter().any(is_sent_header);
 
     let lines = response.get_all(SET_COOKIE).into_iter().filter_map(|line| line.to_str().ok());

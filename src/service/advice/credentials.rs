@@ -43,7 +43,7 @@ fn guest(subject: Subject<'_>) -> Entry {
 }
 
 fn stranger(subject: Subject<'_>, sent: &[&String]) -> Entry {
-    let consequence = match subject.policy.auth_options.rotation() {
+    let consequence = match subject.policy.auth.rotation() {
         Some(Rotation::Stable | Rotation::Mixed) => "a retry in which it changes runs again",
         Some(Rotation::Rotating) => "a retry in which it changes or first appears gets 422",
         None => "the auth endpoint must not trust it",
@@ -68,7 +68,7 @@ fn stranger(subject: Subject<'_>, sent: &[&String]) -> Entry {
 
 /// A key came again with another credential.
 pub(super) fn changed(subject: Subject<'_>) -> Option<Entry> {
-    let rotation = subject.policy.auth_options.rotation();
+    let rotation = subject.policy.auth.rotation();
     matches!(rotation, Some(Rotation::Rotating | Rotation::Mixed)).then(|| Entry {
         symptom: "A key came again with another credential, as when a client signs each attempt \
             anew, or has refreshed its token."
@@ -122,7 +122,7 @@ pub(super) fn lost_cookie(subject: Subject<'_>, status: u16, seen: Evidence<'_>)
 pub(super) fn stored(subject: Subject<'_>) -> Option<Entry> {
     // The symptom may be older than the policy.
     let has_guests = subject.settings.callers.anonymous_tenant().is_some()
-        || subject.policy.auth_options.rotation() == Some(Rotation::Rotating);
+        || subject.policy.auth.rotation() == Some(Rotation::Rotating);
     (has_guests && !subject.keeps_no_body()).then(|| Entry {
         symptom:
             "This route admits anonymous clients, and has stored a response with Cache-Control: \

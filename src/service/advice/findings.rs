@@ -79,7 +79,7 @@ pub(super) fn of(
     }
 
     // A request that resumes is expected to lose attempts. If it fails, its client is refused.
-    if counts.unknown > 0 && !has(|settings| settings.resume.is_some()) {
+    if counts.unknown > 0 && !has(|settings| settings.resume().is_some()) {
         let seen = format!("{} of {} executions had no outcome", counts.unknown, counts.executions);
         findings.push(texts::UNKNOWN_OUTCOME.finding(format!("{mood}{seen}")));
         if counts.lost_on_reuse > 0 {
@@ -124,7 +124,7 @@ fn unmatched_references(counts: &Counts, settings: &OperationSettings) -> Option
 /// `[defaults]` can require a key of a `PUT`, or of a route that `protect = "listed"` leaves out,
 /// to no effect.
 fn requires_key(settings: &OperationSettings) -> bool {
-    settings.required && settings.route.is_some() && !settings.protocol.has_envelope()
+    settings.required && settings.route.is_some() && !settings.protocol().has_envelope()
 }
 
 fn refusals(counts: &Counts) -> Option<String> {

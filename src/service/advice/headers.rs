@@ -75,7 +75,7 @@ pub(crate) fn unread<'h>(
     let mut unread = Vec::from_iter(names.filter(|name| !is_routine(name)));
 
     // Most cookies mean nothing, but if none is listed, the session's may be misnamed.
-    let sources = policy.auth_options.delegated_sources();
+    let sources = policy.auth.delegated_sources();
     let is_listed = |name: &[u8]| {
         may_hold_credential(sources, name) || is_session_cookie(&String::from_utf8_lossy(name))
     };
@@ -97,7 +97,7 @@ pub(super) fn may_vary(name: &str) -> bool {
 }
 
 fn identifies_caller(name: &HeaderName, policy: &Policy) -> bool {
-    let auth = &policy.auth_options;
+    let auth = &policy.auth;
     let has_api_keys = policy.tenants.iter().any(|tenant| !tenant.credentials.is_empty());
     let is_from_proxy = policy.auth.trusted_header.as_ref().is_some_and(|proxy| {
         proxy.name == *name || proxy.secret.as_ref().is_some_and(|secret| secret.header == *name)
@@ -105,7 +105,7 @@ fn identifies_caller(name: &HeaderName, policy: &Policy) -> bool {
     auth.delegated_sources().contains(&CredentialSource::Header(name.to_string()))
         || (has_api_keys && name == auth.api_key_header())
         || is_from_proxy
-        || auth.trusted_caller.as_ref() == Some(name)
+        || auth.trusted_caller() == Some(name)
 }
 
 /// Whether a header holds a secret, which `scope_by` would copy into records. Unless the policy

@@ -33,7 +33,7 @@ pub(super) fn separate(
 
     // The credential explains the difference. What came with it may be the time of its signature.
     let mut tables = Vec::new();
-    if subject.policy.auth_options.delegates() {
+    if subject.policy.auth.delegates() {
         let headers = secret.iter().copied().filter(|name| **name != COOKIE);
         let mut sources = Vec::from_iter(headers.map(header_source));
         sources.extend(changed_cookies(first, other));
@@ -48,12 +48,12 @@ pub(super) fn separate(
 /// Whether oncegate itself can name a caller by this header.
 fn is_verified(subject: Subject<'_>, name: &HeaderName) -> bool {
     let policy = subject.policy;
-    let auth = &policy.auth_options;
+    let auth = &policy.auth;
     let mut api_keys = policy.tenants.iter().flat_map(|tenant| &tenant.credentials);
     let has_api_keys = api_keys.any(|key| key.gateway);
     (name == AUTHORIZATION && (has_api_keys || policy.auth.jwt.is_some()))
         || (name == auth.api_key_header() && has_api_keys)
-        || auth.trusted_caller.as_ref() == Some(name)
+        || auth.trusted_caller() == Some(name)
 }
 
 fn isolate(subject: Subject<'_>) -> Option<String> {
@@ -98,7 +98,7 @@ fn scope_by(subject: Subject<'_>, name: &HeaderName) -> Option<String> {
 
     // Another route's natural key or event would run once for each value of the header.
     let suits = |route: &OperationSettings| {
-        route.scope_by == settings.scope_by && route.keys.natural.is_empty() && !route.webhook
+        route.scope_by == settings.scope_by && route.keys.natural.is_empty() && !route.is_webhook()
     };
     if subject.holds_everywhere(suits) {
         return Some(defaults(&line));

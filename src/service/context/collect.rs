@@ -73,7 +73,7 @@ impl Collector<'_> {
     ) -> Result<Option<Context>, Problem> {
         // The sender of a webhook may sign each delivery anew, and send it by another way.
         let settings = self.route.settings;
-        if settings.webhook || !self.store.supports(RELEASE_0_13) {
+        if settings.is_webhook() || !self.store.supports(RELEASE_0_13) {
             return Ok(None);
         }
 
@@ -179,7 +179,7 @@ impl Collector<'_> {
     fn is_api_key(&self, name: &HeaderName, headers: &HeaderMap) -> bool {
         let header = match headers.contains_key(AUTHORIZATION) {
             true => &AUTHORIZATION,
-            false => self.policy.auth_options.api_key_header(),
+            false => self.policy.auth.api_key_header(),
         };
         let credential = &*self.record.identity.credential;
         name == header && self.is_verified() && credential != TRUSTED_CREDENTIAL
@@ -195,18 +195,18 @@ impl Collector<'_> {
     /// Whether the caller's name or fingerprint covers this piece of a listed cookie, if that is in
     /// use. Browsers keep the pieces of an earlier session.
     fn is_bound_piece(&self, name: &[u8]) -> bool {
-        let sources = self.policy.auth_options.delegated_sources();
+        let sources = self.policy.auth.delegated_sources();
         let is_piece = may_hold_credential(sources, name)
             && !sources.iter().any(|source| source.reads_cookie(name));
         let credential = &*self.record.identity.credential;
-        let is_by_header = self.policy.auth_options.rotation() == Some(Rotation::Mixed)
+        let is_by_header = self.policy.auth.rotation() == Some(Rotation::Mixed)
             && self.route.caller_kind(credential) == CallerKind::Stable;
         is_piece && !self.is_verified() && !is_by_header && credential != ABSENT_CREDENTIAL
     }
 
     fn cookie_part(&self, name: &[u8], coverage: Coverage) -> Option<Part> {
         // In this mode, the cookies in `from` are no part of a credential that has a header.
-        let auth = &self.policy.auth_options;
+        let auth = &self.policy.auth;
         let is_listed = || {
             let mut named = auth.delegated_sources().chunks(1);
             auth.rotation() == Some(Rotation::Mixed)
@@ -265,7 +265,7 @@ impl Collector<'_> {
 
 /// Whether a trusted proxy sets the header. It names a record, or holds a secret that is rotated.
 fn is_of_proxy(policy: &Policy, name: &HeaderName) -> bool {
-    policy.auth.headers().chain(&policy.auth_options.trusted_caller).any(|it| it == name)
+    policy.auth.headers().chain(policy.auth.trusted_caller()).any(|it| it == name)
 }
 
 fn header_part(name: &str, coverage: Coverage) -> Option<Part> {

@@ -71,7 +71,7 @@ impl HttpRequest {
         omits_body: bool,
     ) -> Option<UnreadKey> {
         let (fields, source) = (&settings.keys.client, self.fields());
-        let document = settings.protocol.document(&source);
+        let document = settings.protocol().document(&source);
         let is_any_form =
             source.content_type.is_some_and(|it| is_form(it) || is_multipart_form(it));
         let is_searched = |field: &Source| match field {
@@ -88,7 +88,7 @@ impl HttpRequest {
                 return Some((field, "cannot be read from a body in this format"));
             }
             let why = "seems to be in another place, spelling or encoding";
-            self.is_misplaced(field.field()?, document, settings.protocol).then_some((field, why))
+            self.is_misplaced(field.field()?, document, settings.protocol()).then_some((field, why))
         })?;
         let header = settings.headers.first().map_or("", |name| name.as_str());
         let detail =

@@ -103,7 +103,7 @@ impl Call {
         let (operation, keys) = (route.settings, &route.settings.keys);
         let limit = self.key_max.unwrap_or(operation.key_max);
         let given = self.key.as_deref().map(|text| RecordKey::given(operation, text, limit));
-        let (given, members) = (given.transpose()?, operation.natural_key.as_slice());
+        let (given, members) = (given.transpose()?, operation.keys.members.as_slice());
         let is_json = keys.natural.iter().all(|it| matches!(it, Source::Field(Field::Json(_))));
         let derived = match &self.content {
             Some(ClaimContent::Request(request)) if members.is_empty() => {

@@ -110,7 +110,7 @@ pub(super) async fn candidates(
         for (position, reading) in readings(active, index, subject).iter().enumerate() {
             let route = &reading.route;
             // An operation in shadow mode has real records too, from imports and workers.
-            let has_records = mode == Mode::Enforce || route.operation.mode == mode;
+            let has_records = mode == Mode::Enforce || route.settings.mode == mode;
             let Some(keys) = keys.0.get(&(index, position)).filter(|_| has_records) else {
                 continue;
             };
@@ -121,7 +121,7 @@ pub(super) async fn candidates(
                 identities.retain(|it| {
                     let Identity { tenant, credential } = &it.caller.identity;
                     route.key_space(credential).is_some()
-                        || !former.isolation.excludes(tenant, credential, successor.operation)
+                        || !former.isolation.excludes(tenant, credential, successor.settings)
                 });
             }
             let callers = with_homes(active, &identities, end);

@@ -42,7 +42,7 @@ impl Framework {
         headers: &HeaderMap,
     ) -> Spellings {
         let matching = |path: &str| policy.matching_request(method, path, headers);
-        let route_of = |path: &str| matching(path).operation.route.as_ref();
+        let route_of = |path: &str| matching(path).settings.route.as_ref();
         let received = self.received.path();
         let path = self.path.as_deref().unwrap_or(received);
         let routes = policy.listed().flat_map(|it| it.routes());

@@ -16,7 +16,7 @@ impl Search<'_> {
     /// The guest that the client would be without its cookies, if that guest has other keys.
     pub(super) fn guest_without_cookie(&self, located: &Located) -> Option<Identity> {
         let Caller::Client { head, identity: Ok(own), .. } = self.caller else { return None };
-        let sources = self.policy.auth_options.delegated_sources();
+        let sources = self.policy.auth.delegated_sources();
         if located.is_former || !Credentials::find(&head.headers, sources)?.are_only_cookies() {
             return None;
         }

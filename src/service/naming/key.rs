@@ -4,7 +4,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::IdempotencyKey;
 use protocol::key::{KeyError, Malformed, is_quoted};
 
-use crate::config::{FALLBACK_KEY_HEADER, Operation, OperationSettings, RouteMatch, Source};
+use crate::config::{FALLBACK_KEY_HEADER, OperationSettings, RouteMatch, Source};
 use crate::problem::{Code, Problem};
 use crate::service::claim_input::HttpRequest;
 
@@ -22,7 +22,7 @@ pub(crate) struct SentKey {
 impl SentKey {
     /// The value to forward. With `idempotent_downstream` it is normalized, because the request may
     /// be resent and the downstream may compare keys byte for byte.
-    pub(crate) fn raw(self, operation: &Operation) -> HeaderValue {
+    pub(crate) fn raw(self, operation: &OperationSettings) -> HeaderValue {
         let spelled = operation
             .idempotent_downstream
             .then(|| self.key.to_header(operation.quoted_keys).try_into().ok());

@@ -136,7 +136,7 @@ fn routed_since(
 ) -> NamingEnd {
     let lacks_route = |later: &&FormerPolicy| {
         let named = later.policy.named(&call.operation);
-        named.is_none_or(|named| named.operation.route != successor.operation.route)
+        named.is_none_or(|named| named.settings.route != successor.settings.route)
     };
     let mut newest_first = active.former.policies().iter().take_while(|it| it.id > former.id);
     newest_first.find(lacks_route).unwrap_or(former).end()
@@ -152,7 +152,7 @@ fn by_route<'a>(
 ) -> Vec<(RouteMatch<'a>, Option<String>)> {
     let policy = &*former.policy;
     let service = successor.service.and_then(|it| policy.services.names().get(it).copied());
-    let pattern = successor.operation.route.as_ref().map(|it| (it.method().clone(), it.path()));
+    let pattern = successor.settings.route.as_ref().map(|it| (it.method().clone(), it.path()));
     let same_route = pattern.as_ref().map(|(method, it)| policy.matching_in(service, method, it));
     // The name of a service that the policy lacks is not part of the operation's name.
     let unprefixed = successor.service.and_then(|_| policy.named(successor.name_in_policy()));

@@ -175,8 +175,8 @@ impl RequestKey {
         fn inputs(it: &OperationSettings) -> impl PartialEq {
             let header = (&it.headers, it.has_fallback_header, it.key_max, it.quoted_keys);
             let fields =
-                (&it.keys.client, &it.keys.natural, &it.scope_by, it.protocol.nests_json());
-            (header, fields, it.forward.derived_key, it.idempotent_downstream, &it.fingerprint)
+                (&it.keys.client, &it.keys.natural, &it.scope_by, it.protocol().nests_json());
+            (header, fields, it.forward.derives_key(), it.idempotent_downstream, &it.fingerprint)
         }
         inputs(one) == inputs(other)
     }
@@ -190,7 +190,7 @@ impl RequestKey {
         route: &RouteMatch<'_>,
         request: &HttpRequest,
     ) -> Result<Self, Problem> {
-        let (operation, natural) = (route.operation, &route.settings.keys.natural);
+        let (operation, natural) = (route.settings, &route.settings.keys.natural);
         let sent = header_key(&request.headers, route)?;
         let sub_account = request.sub_account(route.settings)?;
         if !natural.is_empty() {
@@ -199,7 +199,7 @@ impl RequestKey {
         }
         let sent = client_key(sent, request, route)?;
         let (key, is_fallback) = (RecordKey::Sent(sent.key.clone()), sent.is_fallback);
-        let raw = (!operation.forward.derived_key).then(|| sent.raw(operation));
+        let raw = (!operation.forward.derives_key()).then(|| sent.raw(operation));
         Ok(Self { key, sub_account, raw: Some(raw), is_fallback })
     }
 
@@ -213,9 +213,9 @@ impl RequestKey {
         let scope = caller.scope(route, self.sub_account.clone());
         let name = self.key.name(&Scope { home: home.map(str::to_owned), ..scope });
         let derived = || {
-            let (name, mut headers) = (name.clone(), route.operation.headers.clone());
+            let (name, mut headers) = (name.clone(), route.settings.headers.clone());
             headers.extend(self.is_fallback.then(|| FALLBACK_KEY_HEADER.clone()));
-            match route.settings.is_key_scoped {
+            match route.settings.is_key_scoped() {
                 true => ForwardedKey::Scoped { name, headers },
                 false => ForwardedKey::Derived { name, headers },
             }

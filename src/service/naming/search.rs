@@ -106,7 +106,7 @@ impl Search<'_> {
         let Ok(route) = super::route(self.policy, subject, self.is_admin()) else {
             return Ok(false);
         };
-        let Some(method) = route.operation.route.as_ref().map(Route::method) else {
+        let Some(method) = route.settings.route.as_ref().map(Route::method) else {
             return Ok(false);
         };
 

@@ -69,7 +69,7 @@ fn protecting<'a>(
     policy: &'a Policy,
     request: &'a HttpRequest,
 ) -> impl Iterator<Item = RouteMatch<'a>> {
-    let is_enforced = |route: &RouteMatch<'_>| route.operation.mode == Mode::Enforce;
+    let is_enforced = |route: &RouteMatch<'_>| route.settings.mode == Mode::Enforce;
     policy.former.policies().iter().flat_map(move |former| {
         let routes = readings::of_request(policy, former, request).into_iter().map(|it| it.route);
         routes.filter(move |route| {
@@ -83,7 +83,7 @@ fn protecting<'a>(
 fn input(field: &Source, settings: &OperationSettings, request: &HttpRequest) -> FormerInput {
     let headers = &request.headers;
     let is_wrapped = headers.contains_key(http::header::CONTENT_ENCODING)
-        || settings.protocol.has_json_in_part(headers);
+        || settings.protocol().has_json_in_part(headers);
     match field {
         Source::Field(Field::Json(_)) if is_wrapped => FormerInput::Body,
         Source::Field(Field::Json(_)) => FormerInput::Json,

@@ -8,7 +8,7 @@ use protocol::record::Retention;
 use protocol::{Fence, Timestamp};
 
 use crate::config::naming::{FormerNaming, FoundSpellings, NO_BOUNDARY, NamingHistory};
-use crate::config::{Mode, Operation, Policy};
+use crate::config::{Mode, OperationSettings, Policy};
 use crate::service::journal;
 
 /// The timeout for one page, including the retention changes in it.
@@ -64,7 +64,7 @@ impl<'a> Census<'a> {
     ) -> Result<Self, SubmitError> {
         let (mut census, store) = (Self::new(policy, history), client.clone().into());
         let is_quarantined = client.with_quarantine(|it, _| it.ended.is_none()) == Some(true);
-        census.keeps_revoked_keys = policy.auth_options.delegates()
+        census.keeps_revoked_keys = policy.auth.delegates()
             && (is_quarantined || policy.listed().any(|it| journal::may_be_lost(&store, it)));
         let mut request = CensusRequest::default();
         let boundaries: BTreeSet<_> = history.namings.iter().map(boundary).collect();
@@ -128,8 +128,9 @@ impl<'a> Census<'a> {
         let origin = self.policy.origin_of(&group.operation, group.boundary);
         let named = origin.of_record(&group.operation);
         let routes = self.policy.framework_routes(&named).into_iter();
-        let operations = routes.chain(self.policy.successor(&named)).map(|it| it.operation);
-        let is_raised = |of: &&Operation| namings.clone().any(|it| it.raised.contains(&of.name));
+        let operations = routes.chain(self.policy.successor(&named)).map(|it| it.settings.as_ref());
+        let is_raised =
+            |of: &&OperationSettings| namings.clone().any(|it| it.raised.contains(&of.name));
         let longest = operations.filter(is_raised).map(|it| it.retention).max();
         longest.filter(|it| *it > group.retention)
     }
@@ -158,7 +159,7 @@ impl<'a> Census<'a> {
 
             let successor = || self.policy.successor(&former.policy.of_record(&group.operation));
             // Enforcement never consults shadow records.
-            if group.is_shadow && successor().is_some_and(|it| it.operation.mode == Mode::Enforce) {
+            if group.is_shadow && successor().is_some_and(|it| it.settings.mode == Mode::Enforce) {
                 continue;
             }
             if !needed.is_empty() {

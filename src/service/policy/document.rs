@@ -69,7 +69,7 @@ pub(super) fn rejecting_unlisted(terms: &PolicyTerms) -> Option<PolicyTerms> {
 /// Gives a policy the meaning that it had when it was stored with `terms`. Returns a warning for
 /// each route that changes.
 pub(super) fn pin_meaning(policy: &mut Policy, terms: &PolicyTerms) -> Vec<Diagnostic> {
-    policy.auth_options.rejects_unlisted |= !terms.prefer.contains_key(UNLISTED_TENANTS.0);
+    policy.auth.rejects_unlisted |= !terms.prefer.contains_key(UNLISTED_TENANTS.0);
     if has_rest_routes(terms) {
         return Vec::new();
     }

@@ -15,7 +15,7 @@ pub(super) fn warnings(old: &Policy, new: &Policy, file: &Path) -> Vec<Diagnosti
         ..Diagnostic::of_file(file, rule, message)
     };
     let mut warnings = Vec::new();
-    if old.auth_options.forward.is_some() && new.auth_options.passthrough.is_some() {
+    if old.auth.forward.is_some() && new.auth.passthrough.is_some() {
         warnings.push(warning("forward-auth-replaced", FORWARD_AUTH_REPLACED.to_owned()));
     }
 
@@ -40,15 +40,15 @@ pub(super) fn warnings(old: &Policy, new: &Policy, file: &Path) -> Vec<Diagnosti
 /// Whether `old` let the unknown outcomes of requests for `operation` expire.
 fn expired_under(old: &Policy, operation: &OperationSettings) -> bool {
     if operation.route.is_none() {
-        return old.defaults().expiry.covers_requests();
+        return old.defaults().on_unknown.expires_requests();
     }
     let expired = |route: &Route| {
         let former = old.matching_in(operation.service.as_deref(), route.method(), route.path());
-        old.honours(&former) && former.settings.expiry.covers_requests()
+        old.honours(&former) && former.settings.on_unknown.expires_requests()
     };
     let expired_as = |name: &String| {
         old.named(name)
-            .is_some_and(|former| former.listed && former.settings.expiry.covers_requests())
+            .is_some_and(|former| former.listed && former.settings.on_unknown.expires_requests())
     };
     operation.routes().any(expired) || operation.former_names().iter().any(expired_as)
 }

@@ -45,7 +45,9 @@ impl LastPolicy {
             tracing::warn!(file = %self.file.display(), "the last policy is unusable, and ignored");
             return None;
         };
-        policy.auth_options.trusted_caller = None;
+        if let Some(proxy) = &mut policy.auth.trusted_header {
+            proxy.caller = None;
+        }
         Some(policy)
     }
 

@@ -29,15 +29,13 @@ pub(crate) fn warning(old: &Policy, new: &Policy, file: &Path) -> Option<Diagnos
 }
 
 fn has_admin(policy: &Policy) -> bool {
-    let others = &policy.admin_options;
-    !(policy.admins.is_empty() && others.limited.is_empty() && others.groups.is_empty())
+    !policy.admins.is_empty()
 }
 
 /// Whether a token or a group of the policy may apply another one.
 pub(crate) fn has_operator(policy: &Policy) -> bool {
-    let mut groups = policy.admin_options.groups.iter().map(|(_, permission)| permission);
-    policy.admins.iter().any(|admin| admin.role == Role::Operator)
-        || groups.any(|group| group.role == Role::Operator && group.tenants.is_none())
+    let mut permissions = policy.admins.iter().map(|admin| &admin.permission);
+    permissions.any(|it| it.role == Role::Operator && it.tenants.is_none())
 }
 
 #[cfg(test)]

@@ -188,7 +188,7 @@ impl Plan {
         for operation in self.policy.listed().filter(|operation| operation.resume_for().is_some()) {
             let name = &operation.name;
             let former = old.successor(&self.policy.of_record(name));
-            if former.is_some_and(|former| former.settings.resume.is_none()) {
+            if former.is_some_and(|former| former.settings.resume().is_none()) {
                 let message = format!(
                     "{name:?} gains \"resume\" and \"resume_for\" at once; keep traffic away from \
                      any process that is cut off now, because its 503 says executed: \"no\" even \

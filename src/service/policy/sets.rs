@@ -36,7 +36,7 @@ pub(super) async fn plan(
         let mut spec = SetSpec::new(Some(home.name.clone()), home.shards);
         let is_resized = |old: &HomeSettings| old.name == home.name && old.shards != home.shards;
         spec.resize = plan.replaced.iter().any(|old| old.homes.iter().any(is_resized));
-        (spec.prefer, spec.survive) = (Some(home.prefer.clone()), plan.policy.survive(&home.name));
+        (spec.prefer, spec.survive) = (Some(home.prefer.clone()), home.survive);
         let kept = before.iter().find(|it| it.home == spec.home && !spec.resize);
         if let Some(kept) = kept.filter(|it| it.shards != home.shards) {
             let (name, shards) = (&home.name, kept.shards);

@@ -199,7 +199,7 @@ fn refuse_lost_keys(
 ) -> Result<(), ApplyError> {
     let old = change.old;
     let needs_name = |it: &&OperationSettings| {
-        (it.resume.is_some() || (it.is_key_scoped && escapes.is_closed(old, "", it)))
+        (it.resume().is_some() || (it.is_key_scoped() && escapes.is_closed(old, "", it)))
             && it.is_enforced()
             && now < it.retention.until(escapes.quarantine.since).unwrap_or(Timestamp::MAX)
     };

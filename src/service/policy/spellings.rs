@@ -120,7 +120,7 @@ pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Resul
         let policy = read_rules(&copy, &stored.document, &folder)?;
         let renames = planned.merged_at.is_none()
             || (planned.ranked_at.is_none() && policy.routes.has_route_within_catch_all())
-            || (verifies && policy.has_tokens_beside_delegate());
+            || (verifies && policy.auth.has_tokens_beside_delegate());
         if renames {
             planned.keep_every_operation(&policy, &copy);
         }

@@ -103,7 +103,7 @@ async fn refuse_newer_settings(
 fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + use<> {
     let listed = |has: fn(&OperationSettings) -> bool| policy.listed().any(has);
     let any = |has: fn(&OperationSettings) -> bool| policy.with_unlisted().any(has);
-    let forward = policy.auth_options.forward.as_ref();
+    let forward = policy.auth.forward.as_ref();
     let maps_status = |operation: &OperationSettings| {
         let status = operation.reconcile.as_ref().map(|lookup| &lookup.response.status);
         status.is_some_and(|status| !matches!(status, StatusMapping::Fixed(..300)))
@@ -111,9 +111,12 @@ fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + 
     // A backup's former namings may have these even if its policy has not.
     let had_former_names =
         policy.with_former().flat_map(Policy::listed).any(|it| it.former_names.is_some());
-    let had_secret_list = policy.with_former().any(|it| it.auth_options.trusted_secrets.is_list);
+    let had_secret_list = policy
+        .with_former()
+        .filter_map(|it| it.auth.trusted_header.as_ref()?.secret.as_ref())
+        .any(|it| it.is_list);
     let had_audience_list =
-        policy.with_former().any(|it| it.auth_options.jwt.audience_list.is_some());
+        policy.with_former().flat_map(|it| &it.auth.jwt).any(|it| it.has_audience_list);
 
     let values = [
         (
@@ -140,7 +143,7 @@ fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + 
             "operation.journal = \"always\"",
             listed(|it| it.journal() == Some(JournalDeclaration::Always)),
         ),
-        (RELEASE_0_7, "on_unknown = \"expire\"", any(|it| it.expiry.is_set())),
+        (RELEASE_0_7, "on_unknown = \"expire\"", any(|it| it.on_unknown.expires_requests())),
         (
             RELEASE_0_7,
             "auth.forward.url with a path",
@@ -150,18 +153,18 @@ fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + 
         (
             RELEASE_0_5,
             "operation.profile = \"nextjs\"",
-            any(|it| it.protocol == Protocol::ServerAction),
+            any(|it| it.protocol() == Protocol::ServerAction),
         ),
         (
             RELEASE_0_5,
             "operation.respond = \"early\" with \"resume\"",
-            listed(|it| it.resume.is_some() && it.timing.early),
+            listed(|it| it.resume().is_some() && it.timing.early),
         ),
         (RELEASE_0_5, "operation.match with routes that tie", policy.routes.has_crossing),
         (RELEASE_0_5, "for path spellings in a backup of 0.5.0", policy.routes.merges_spellings),
         (ENVELOPES, "operation.reconcile.response.status, unless it is a 2xx", listed(maps_status)),
-        (ENVELOPES, "operation.forward.key = \"scoped\"", any(|it| it.is_key_scoped)),
-        (ENVELOPES, "operation.on_unknown = \"resume\"", listed(|it| it.resume.is_some())),
+        (ENVELOPES, "operation.forward.key = \"scoped\"", any(|it| it.is_key_scoped())),
+        (ENVELOPES, "operation.on_unknown = \"resume\"", listed(|it| it.resume().is_some())),
         (
             ENVELOPES,
             "operation.store with a condition on the body",
@@ -172,7 +175,11 @@ fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + 
             "operation.store with \"not\"",
             any(|it| it.body_rules.as_ref().is_some_and(|rules| rules.has_negation())),
         ),
-        (ENVELOPES, "operation.profile = \"json-rpc\"", any(|it| it.protocol == Protocol::JsonRpc)),
+        (
+            ENVELOPES,
+            "operation.profile = \"json-rpc\"",
+            any(|it| it.protocol() == Protocol::JsonRpc),
+        ),
         (ENVELOPES, "a \"proto:\" field", any(OperationSettings::reads_protobuf)),
     ];
     values.into_iter().filter_map(|(since, name, is_used)| is_used.then_some((name, since)))

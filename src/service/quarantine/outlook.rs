@@ -135,7 +135,7 @@ fn decider(
         }
         (_, Ok(until)) => Ok((Decider::Lookup, until)),
         (Some(_), _) if precedent.keeps_key => Err("its downstream may have forgotten the keys"),
-        _ if takeover.is_some() || operation.resume.is_some() => Err(OTHER_VALUES),
+        _ if takeover.is_some() || operation.resume().is_some() => Err(OTHER_VALUES),
         (_, Err(reason)) => Err(reason),
     }
 }

@@ -198,7 +198,7 @@ impl Worker<'_> {
         let origin = self.policy.origin_of(&stored, generation.named_at());
         let (own, active) = (origin.of_record(&stored), self.policy.of_stored(&stored));
         let has_same_key = std::ptr::eq(origin, self.policy)
-            || (own.settings.forwards_key_like(active.settings) && !own.settings.is_key_scoped);
+            || (own.settings.forwards_key_like(active.settings) && !own.settings.is_key_scoped());
         (reach == LookupReach::Complete && (has_same_key || !self.target.rule.selects_key()))
             .then(|| ReleasePolicy { after: release.after.max(drain), ..release })
     }

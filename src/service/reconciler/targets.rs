@@ -60,7 +60,7 @@ impl Target {
             settings,
             max_snapshot: operation.max_snapshot.as_u64(),
             stores_declines: policy.of_stored(&operation.name).can_store(402),
-            is_webhook: operation.webhook,
+            is_webhook: operation.is_webhook(),
             quoted_keys: operation.quoted_keys,
             precedent: policy.precedents.of(operation).map(|it| (it.lookup, it.drain)),
         })
@@ -110,7 +110,7 @@ impl Targets {
 /// Whether two operations distinguish requests by the same values, apart from their callers.
 fn separates_alike(one: &RouteMatch<'_>, other: &RouteMatch<'_>) -> bool {
     let values = |it: &RouteMatch<'_>| {
-        (it.operation.route.as_ref().map(Route::shape), it.operation.scope, it.listed)
+        (it.settings.route.as_ref().map(Route::shape), it.settings.scope, it.listed)
     };
     values(one) == values(other)
         && one.settings.scope_by == other.settings.scope_by

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use ::http::Method;
 use cluster::meta::{Change, PolicyDocument};
-use cluster::{Remote, RemoteConfig, SystemClock};
-use oncegate::config::{ClusterSettings, Process};
+use cluster::{Remote, SystemClock};
+use oncegate::config::Process;
 use serde_json::json;
 
 use crate::support::cluster::{Cluster, Setup};
@@ -25,8 +25,7 @@ fn policy_with(rest: &str) -> String {
 /// node so that it has no earlier policy in memory.
 async fn force(cluster: &mut Cluster, text: String) {
     let (process, _) = Process::load(&cluster.folder.path().join("1.toml")).unwrap();
-    let ClusterSettings { name, peers, shards, secret, .. } = process.cluster;
-    let config = RemoteConfig { cluster: name, peers, shards, secret, tls: None };
+    let config = process.cluster.remote_config(None);
     let remote = Remote::start(config, Arc::new(SystemClock));
     let base = remote.client().meta().wait_for(|meta| meta.version > 0).await.unwrap().version;
     let change = Change::Policy(PolicyDocument { text, ..PolicyDocument::default() });

@@ -36,7 +36,7 @@ async fn start(gateway_settings: &str) -> (Cluster, Upstream) {
     let (parsed, warnings) = Policy::parse(Path::new("policy.toml"), &policy).unwrap();
     assert_eq!(warnings, []);
     let upstream = Upstream::start().await;
-    for route in parsed.operations().iter().filter_map(|operation| operation.route.as_ref()) {
+    for route in parsed.listed().filter_map(|operation| operation.route.as_ref()) {
         upstream.on(route.path(), |_, execution| {
             let status = execution.headers["x-status"].as_bytes();
             Response::builder().status(status).body(whole("")).unwrap()

@@ -60,10 +60,10 @@ impl Client {
 }
 
 /// Keeps the backup of the cluster named `cluster` in `store` up to date while this node leads the
-/// metadata. Every node should run it, and [track changes](crate::NodeOptions::tracks_changes).
+/// metadata. Every node should run it, and [track changes](crate::NodeConfig::tracks_changes).
 ///
 /// It only reads from the shards, so a slow or unreachable store delays nothing else, except the
-/// [start](crate::NodeOptions::checks_backup) of a new cluster, and that of a node by a second.
+/// [start](crate::NodeConfig::checks_backup) of a new cluster, and that of a node by a second.
 pub async fn run_continuously(
     client: &Client,
     cluster: &str,

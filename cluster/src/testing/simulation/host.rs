@@ -16,7 +16,7 @@ use super::{Machine, Network};
 use crate::clock::SimulatedClock;
 use crate::config::NodeConfig;
 use crate::error::StartError;
-use crate::node::{FoundingOptions, Node, Resources};
+use crate::node::{Node, Resources};
 use crate::raft::Checkpoints;
 use crate::runtime::{random, task};
 use crate::storage::disk::Disk;
@@ -342,7 +342,8 @@ struct Site {
 impl Site {
     /// The simulated equivalent of [`Node::start`].
     async fn start(self) -> Result<Node, StartError> {
-        let Self { name, machine, config, pace, network, disk, records, slowness, .. } = self;
+        let Self { name, machine, mut config, pace, network, disk, records, slowness, .. } = self;
+        config.checks_backup = self.tracks_changes;
         let instance = random::draw();
         let (files, dir) = (Box::new(disk.clone()), &config.data_dir);
         let directory =
@@ -366,14 +367,9 @@ impl Site {
         let (files, threads) = (Arc::new(disk), crate::runtime::engine::EngineThreads::default());
         let resources = Resources { directory, files, wal, records, clock, checkpoints, threads };
         let id = config.id;
-        let addresses = crate::config::addresses_of(&config.peers, [].into());
-        Node::start_on(
-            resources,
-            config,
-            addresses,
-            FoundingOptions { checks_backup: self.tracks_changes, ..FoundingOptions::default() },
-            |_, _, guard, service| Ok(Arc::new(network.0.join_at(name, id, guard, service))),
-        )
+        Node::start_on(resources, config, |_, _, guard, service| {
+            Ok(Arc::new(network.0.join_at(name, id, guard, service)))
+        })
         .await
     }
 }

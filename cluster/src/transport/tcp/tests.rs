@@ -33,7 +33,7 @@ impl Node {
         let clock = SimulatedClock::new(0);
         let (guard, mock) = (guard(&clock, config.id.0), MockService::new());
         let instance = [config.id.0 as u8; 16];
-        let peers = crate::config::addresses_of(&config.peers, [].into());
+        let peers = crate::config::addresses_of(&config.peers, &config.addresses);
         let transport = TcpTransport::start(
             &config,
             &peers,

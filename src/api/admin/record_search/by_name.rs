@@ -94,7 +94,7 @@ async fn if_stored(
 fn natural_key(policy: &Policy, text: &str) -> Option<RecordKey> {
     let operations = policy.with_former().flat_map(Policy::with_unlisted);
     operations
-        .filter(|operation| !operation.natural_key.is_empty())
+        .filter(|operation| !operation.keys.natural.is_empty())
         .find_map(|operation| RecordKey::given(operation, text, text.len()).ok())
 }
 

@@ -125,7 +125,7 @@ async fn candidates(
         let others = Vec::from_iter(sent.name.is_some().then_some(listed));
         return Ok((sent, others));
     }
-    if framework.path.is_none() || !route.settings.natural_key.is_empty() {
+    if framework.path.is_none() || !route.settings.keys.natural.is_empty() {
         return Ok((listed, vec![sent]));
     }
     // Keeping the name lets instances that do not report the path find this record. The

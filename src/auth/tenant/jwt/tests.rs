@@ -26,11 +26,13 @@ impl Bench {
         std::fs::write(&jwks_file, jwks(keys)).unwrap();
         let settings = JwtSettings {
             issuer: ISSUER.to_owned(),
-            audience: AUDIENCE.to_owned(),
-            jwks_file,
-            tenant_claim: "tid".to_owned(),
+            audiences: vec![AUDIENCE.to_owned()],
+            has_audience_list: false,
+            keys: JwtKeys::File(jwks_file),
+            tenant: JwtTenant::Claim("tid".to_owned()),
+            accepts_id_tokens: false,
         };
-        Self { verifier: TokenVerifier::new(&settings, &JwtOptions::default()), _folder: folder }
+        Self { verifier: TokenVerifier::new(&settings), _folder: folder }
     }
 
     async fn verify(&self, token: &str) -> Result<Bearer, TokenError> {
@@ -189,7 +191,7 @@ async fn the_tenant_claim_may_be_nested_or_have_a_single_member() {
         ("org", "org", json!({ "acme": {}, "other": {} }), false),
         ("org", "org", json!([]), false),
     ] {
-        bench.verifier.settings.tenant_claim = setting.to_owned();
+        bench.verifier.settings.tenant = JwtTenant::Claim(setting.to_owned());
         let verified = bench.claims(&with(claims(), name, value.clone())).await;
         assert_eq!(verified, is_valid.then(alice).ok_or(TokenError::Tenant), "{setting} {value}");
     }
@@ -269,6 +271,6 @@ async fn cognito_id_tokens_need_a_setting() {
     let [id, access] = ["id", "access"].map(|it| with(claims(), "token_use", json!(it)));
     assert_eq!(bench.claims(&access).await, Ok(alice()));
     assert_eq!(bench.claims(&id).await, Err(TokenError::IdToken));
-    bench.verifier.accepts_id_tokens = true;
+    bench.verifier.settings.accepts_id_tokens = true;
     assert_eq!(bench.claims(&id).await, Ok(alice()));
 }

@@ -6,13 +6,14 @@ use std::fmt::{self, Display};
 use http::HeaderMap;
 use http::request::Parts;
 use protocol::policy::ResponseSource;
-use protocol::record::{OnUnknown, Retention};
+use protocol::record::Retention;
 use serde::Serialize;
 
 use crate::cli::output::wrap;
 use crate::config::policy::reserved::{ABSENT_CREDENTIAL, JWT_PREFIX};
 use crate::config::{
-    CallerKind, FALLBACK_KEY_HEADER, KeyScope, OperationSettings, Policy, ReplayMode, duration_text,
+    CallerKind, FALLBACK_KEY_HEADER, KeyScope, OperationSettings, Policy, ReplayMode, UnknownRule,
+    duration_text,
 };
 use crate::gateway::dry_run::{DryRun, Identification, Reason, Verdict};
 use crate::problem::{Code, Problem};
@@ -99,8 +100,8 @@ impl Report {
         let mut exceptions =
             "Idempotency-Outcome or a proxy's error page can override the status.".to_owned();
         exceptions += &describe_exceptions(&rules);
-        exceptions.extend(settings.protocol.describe_evidence(headers).flat_map(|it| [" ", it]));
-        if settings.resume.is_some() {
+        exceptions.extend(settings.protocol().describe_evidence(headers).flat_map(|it| [" ", it]));
+        if settings.resume().is_some() {
             exceptions += " The journal overrides it too: if the handler has begun and not \
                            finished, even an error response counts as a crash.";
         }
@@ -135,7 +136,7 @@ impl Display for Report {
 
 pub(in crate::cli) fn operation(run: &DryRun<'_>) -> String {
     let name = &run.route.name;
-    match &run.route.operation.route {
+    match &run.route.settings.route {
         None => format!("{name} is not listed, so [defaults] applies."),
         Some(_) if let Some(path) = &run.route.path => format!("{name}, as a request to {path}"),
         Some(route) if route.to_string() == *name => name.to_string(),
@@ -291,21 +292,20 @@ fn crash(settings: &OperationSettings) -> String {
              continue from its journal, retries {blocked}",
             duration_text(span)
         ),
-        _ if settings.resume.is_some() => format!(
+        UnknownRule::Resume(_) => format!(
             "The request is sent again, and the handler continues from its journal. If it cannot, \
              retries {blocked}"
         ),
-        OnUnknown::Takeover { downstream_retention, .. } => format!(
+        UnknownRule::Takeover { downstream_retention, .. } => format!(
             "A retry executes again while the downstreams remember the key ({}). Later retries \
              {blocked}",
             duration_text(downstream_retention)
         ),
-        _ if settings.expiry.covers_requests() => format!(
+        UnknownRule::Expire { .. } => format!(
             "Retries get {error} until the key expires with its retention. Nobody needs to act, \
              but {lookup}an operator can resolve it sooner"
         ),
-        // Only the records of shadow mode are forgotten.
-        OnUnknown::FailClosed | OnUnknown::Forget => {
+        UnknownRule::FailClosed | UnknownRule::ResumeWithoutJournal => {
             format!("Nothing executes again: retries {blocked}")
         }
     };

@@ -15,7 +15,7 @@ fn policy(scope_by: &str) -> Result<Policy, String> {
 fn fields_are_read_as_they_are_written() {
     let all = r#"["header:Stripe-Account", "json:/a/b~1c", "query:shop id", "form:account"]"#;
     let policy = policy(all).unwrap();
-    let fields = &policy.matching(&Method::POST, "/x").operation.scope_by;
+    let fields = &policy.matching(&Method::POST, "/x").settings.scope_by;
     let texts: Vec<String> = fields.iter().map(ToString::to_string).collect();
     assert_eq!(texts, ["header:stripe-account", "json:/a/b~1c", "query:shop id", "form:account"]);
 }

@@ -41,7 +41,7 @@ fn requests_and_operation_names_select_the_same_records() {
         assert_eq!(matched.name, name);
         for named in [policy.named(name).unwrap(), policy.of_record(name)] {
             assert_eq!(named.scope("a", "", vec![]), matched.scope("a", "", vec![]));
-            assert_eq!(named.operation.name, matched.operation.name);
+            assert_eq!(named.settings.name, matched.settings.name);
         }
     }
 }

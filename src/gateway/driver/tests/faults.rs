@@ -4,10 +4,11 @@ use cluster::SubmitError;
 use protocol::cause::Cause;
 use protocol::command::{Grant, Outcome, Verdict};
 use protocol::lineage::Handover;
-use protocol::record::{OnUnknown, Retention};
+use protocol::record::Retention;
 use protocol::response::{StoredBody, StoredResponse};
 
 use super::*;
+use crate::config::UnknownRule;
 
 /// The upstream commits, then resets the connection. The request must not run again.
 #[tokio::test]
@@ -296,7 +297,7 @@ async fn a_derived_key_is_the_same_for_every_attempt_and_another_for_the_next_ge
     let stub = Stub::scripted(script).await;
     let downstream_retention = Millis::from_secs(3600);
     let bench = Bench::new(stub.address).with(|operation| {
-        operation.on_unknown = OnUnknown::Takeover { downstream_retention, by_client_key: true }
+        operation.on_unknown = UnknownRule::Takeover { downstream_retention, by_client_key: true }
     });
     let request = async |key| {
         let mut job = bench.job_for(key, "x");
@@ -320,7 +321,7 @@ async fn takeover_keeps_the_original_retention_after_a_policy_change() {
     let stub = Stub::scripted([vec![Step::Reset], vec![Step::Write(CREATED.into())]]).await;
     let downstream_retention = Millis::from_secs(86_400);
     let mut bench = Bench::new(stub.address).with(|operation| {
-        operation.on_unknown = OnUnknown::Takeover { downstream_retention, by_client_key: true };
+        operation.on_unknown = UnknownRule::Takeover { downstream_retention, by_client_key: true };
         operation.retention = Retention::For(Millis::from_secs(1000));
     });
     assert_eq!(bench.send_request("x").await.code(), "outcome-unknown");
@@ -341,7 +342,7 @@ async fn a_takeover_runs_as_a_later_attempt_with_a_larger_fence() {
     let stub = Stub::scripted(scripts).await;
     let downstream_retention = Millis::from_secs(86_400);
     let bench = Bench::new(stub.address).with(|operation| {
-        operation.on_unknown = OnUnknown::Takeover { downstream_retention, by_client_key: true }
+        operation.on_unknown = UnknownRule::Takeover { downstream_retention, by_client_key: true }
     });
     assert_eq!(bench.send_request("x").await.code(), "outcome-unknown");
     // The response may come from the downstream's idempotency layer and refer to attempt 1.
@@ -361,7 +362,7 @@ async fn unused_takeover_is_not_reported_as_not_executed() {
     let stub = Stub::always(vec![Step::Reset]).await;
     let downstream_retention = Millis::from_secs(86_400);
     let mut bench = Bench::new(stub.address).with(|operation| {
-        operation.on_unknown = OnUnknown::Takeover { downstream_retention, by_client_key: true };
+        operation.on_unknown = UnknownRule::Takeover { downstream_retention, by_client_key: true };
     });
     assert_eq!(bench.send_request("x").await.code(), "outcome-unknown");
     // Every grant of this lease arrives too late to be used.

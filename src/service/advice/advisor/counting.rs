@@ -178,7 +178,7 @@ impl Advisor {
 
     /// An attempt under this claim may have had its effect.
     pub(crate) fn ran(&self, claim: &Claim, sent: &HeaderMap) {
-        let rotation = self.policy.auth_options.rotation();
+        let rotation = self.policy.auth.rotation();
         let splits_by_credential = matches!(rotation, Some(Rotation::Stable | Rotation::Mixed));
         if !splits_by_credential || !self.settings.scope_by.is_empty() {
             return;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::meta::AuditId;
-use cluster::{Remote, RemoteConfig, SystemClock};
-use oncegate::config::{ClusterSettings, Process};
+use cluster::{Remote, SystemClock};
+use oncegate::config::Process;
 use protocol::Millis;
 
 use super::*;
@@ -41,8 +41,7 @@ fn entries_survive_a_backup_and_a_recovery() {
 /// Stores an entry of each age in days, with its age as the reason.
 async fn backdate(cluster: &Cluster, ages: impl Iterator<Item = u64>) {
     let (process, _) = Process::load(&cluster.folder.path().join("1.toml")).unwrap();
-    let ClusterSettings { name, peers, shards, secret, .. } = process.cluster;
-    let config = RemoteConfig { cluster: name, peers, shards, secret, tls: None };
+    let config = process.cluster.remote_config(None);
     let remote = Remote::start(config, Arc::new(SystemClock));
     let client = remote.client();
     drop(client.meta().wait_for(|meta| meta.version > 0).await.unwrap());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ::cluster::{Client, Remote, RemoteConfig, ScanCursor, SystemClock};
+use ::cluster::{Client, Remote, ScanCursor, SystemClock};
 use oncegate::config::Process;
 use protocol::command::Grant;
 use protocol::record::{Generation, State};
@@ -20,14 +20,7 @@ fn soon() -> Instant {
 
 async fn connect(cluster: &Cluster) -> Remote {
     let (process, _) = Process::load(&cluster.folder.path().join("1.toml")).unwrap();
-    let settings = process.cluster;
-    let config = RemoteConfig {
-        cluster: settings.name,
-        peers: settings.peers,
-        shards: settings.shards,
-        secret: settings.secret,
-        tls: None,
-    };
+    let config = process.cluster.remote_config(None);
     let remote = Remote::start(config, Arc::new(SystemClock));
     drop(remote.client().meta().wait_for(|meta| meta.version > 0).await.unwrap());
     remote

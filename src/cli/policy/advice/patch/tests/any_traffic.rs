@@ -163,10 +163,10 @@ fn treatment(policy: &Policy, method: &Method, path: &str) -> (String, [u64; 2])
     let route = policy.matching(method, path);
     let mut settings = (**route.settings).clone();
     let timeouts = [settings.answer_within.get(), settings.max_execution.get()];
-    settings.view.answer_within = Millis::ZERO;
-    settings.view.max_execution = Millis::ZERO;
+    settings.answer_within = Millis::ZERO;
+    settings.max_execution = Millis::ZERO;
 
-    let decided = (&route.name, route.service, &settings, &policy.auth, &policy.auth_options);
+    let decided = (&route.name, route.service, &settings, &policy.auth);
     (format!("{decided:?}"), timeouts)
 }
 

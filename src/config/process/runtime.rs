@@ -1,23 +1,19 @@
-//! The settings of a process that [`Process`](crate::config::Process) does not expose.
-//!
-//! That type can be built as a literal, so a new field would break callers.
+//! The settings of a process that describe neither its cluster nor a listener.
 
 use std::time::Duration;
 
-use cluster::Address;
+use bytesize::ByteSize;
 
-use super::network::NetworkOptions;
 use super::resources::ResourceSettings;
-use super::upstream::GatewayOptions;
 use super::webhook::{self, WebhookSettings};
 use crate::config::encryption::EncryptionSettings;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::config::syntax::section::Section;
 use crate::net::object_storage::Location;
 
-/// Further settings of a process file.
+/// What the nodes, APIs and gateway of a process share. `oncegate dev` has these without a file.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ProcessOptions {
+pub(crate) struct RuntimeSettings {
     /// Where the continuous backup is kept.
     pub(crate) backup: Option<Location>,
     pub(crate) encryption: Option<EncryptionSettings>,
@@ -25,37 +21,32 @@ pub(crate) struct ProcessOptions {
     pub(crate) local_admin: Option<[u8; 32]>,
     /// How long clients of a starting gateway wait for its policy, instead of getting 503.
     pub(crate) startup_wait: Duration,
-    /// The address of `--advertise`.
-    pub(crate) advertised: Option<Address>,
-    pub(crate) network: NetworkOptions,
-    /// Read together with the rest of `[gateway]`.
-    pub(crate) gateway: GatewayOptions,
-    /// Read together with `[node]`.
     pub(crate) resources: ResourceSettings,
     pub(crate) reconciler: ReconcilerSettings,
     pub(crate) webhook: Option<WebhookSettings>,
 }
 
-impl ProcessOptions {
+impl RuntimeSettings {
     /// Whether new records are encrypted.
     pub(crate) fn encrypts(&self) -> bool {
         self.encryption.as_ref().is_some_and(|it| !it.decrypt_only)
     }
 
-    /// Reads all settings before failing, to report errors together.
-    pub(crate) fn read(root: &Section<'_>) -> Option<Self> {
+    /// Reads all settings before failing, to report errors together. `largest` is the gateway's
+    /// request body limit.
+    pub(crate) fn read(root: &Section<'_>, largest: Option<ByteSize>) -> Option<Self> {
         let encryption = EncryptionSettings::read(root);
         let webhook = webhook::read(root);
         let backup = backup(root);
+        let mut resources = ResourceSettings::default();
+        resources.read_http(root);
+        resources.read_memory(root, largest);
         Some(Self {
             backup,
             encryption,
             local_admin: None,
             startup_wait: Duration::ZERO,
-            advertised: None,
-            network: NetworkOptions::read(root),
-            gateway: GatewayOptions::default(),
-            resources: ResourceSettings::default(),
+            resources,
             reconciler: ReconcilerSettings::read(root)?,
             webhook: webhook?,
         })

@@ -1,4 +1,4 @@
-//! The settings of `[auth]` that the public structs do not expose.
+//! The settings of `[auth]`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,21 +6,19 @@ use std::time::Duration;
 
 use http::{HeaderName, Uri};
 
-use super::JwtSettings;
-use crate::config::Policy;
+use super::TENANT_PLACEHOLDER;
 
 static API_KEY_HEADER: HeaderName = HeaderName::from_static("x-api-key");
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct AuthOptions {
-    pub(crate) jwt: JwtOptions,
-    /// The header in which a trusted proxy names the caller.
-    pub(crate) trusted_caller: Option<HeaderName>,
-    pub(crate) trusted_secrets: ProxySecrets,
+/// `[auth]`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct AuthSettings {
+    pub(crate) jwt: Option<JwtSettings>,
+    pub(crate) trusted_header: Option<TrustedHeader>,
     /// Excludes `forward`.
     pub(crate) passthrough: Option<Passthrough>,
     pub(crate) forward: Option<ForwardAuth>,
-    pub(in crate::config) api_key_header: Option<HeaderName>,
+    pub(crate) api_key_header: Option<HeaderName>,
     /// Whether a verified tenant must also have a `[[tenant]]` entry.
     pub(crate) rejects_unlisted: bool,
     /// Whether the policy names records as releases up to 0.12.0 do, which leave a long token to
@@ -28,35 +26,75 @@ pub(crate) struct AuthOptions {
     pub(crate) skips_long_tokens: bool,
 }
 
-/// The digests that a trusted proxy's secret may have during a rotation.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ProxySecrets {
-    /// All but the first, which is in the public settings.
-    pub(crate) others: Vec<[u8; 32]>,
+/// `[auth.jwt]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct JwtSettings {
+    /// The required `iss` claim.
+    pub(crate) issuer: String,
+    /// The values of which the `aud` claim must have one.
+    pub(crate) audiences: Vec<String>,
+    /// Whether they are written as a list, which releases before 0.12.0 cannot read.
+    pub(crate) has_audience_list: bool,
+    pub(crate) keys: JwtKeys,
+    pub(crate) tenant: JwtTenant,
+    /// Whether tokens with `token_use = "id"` are accepted.
+    pub(crate) accepts_id_tokens: bool,
+}
+
+/// Where the issuer's public keys are, as a JWK Set (RFC 7517).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum JwtKeys {
+    File(PathBuf),
+    Url(Endpoint),
+}
+
+/// The tenant of a token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum JwtTenant {
+    Fixed(Arc<str>),
+    /// The claim that names it.
+    Claim(String),
+}
+
+/// `[auth.trusted_header]`: a tenant header set by a trusted gateway, which authenticates with
+/// either a secret or a client certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TrustedHeader {
+    /// The header that names the tenant.
+    pub(crate) name: HeaderName,
+    /// The header that names the caller.
+    pub(crate) caller: Option<HeaderName>,
+    /// The secret that authenticates the gateway.
+    pub(crate) secret: Option<SharedSecret>,
+    /// Accepted client certificate names: lowercase DNS names or URIs.
+    pub(crate) client_names: Vec<String>,
+}
+
+/// A secret that a trusted gateway sends with each request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SharedSecret {
+    /// The header that holds it.
+    pub(crate) header: HeaderName,
+    /// Its SHA-256, or several during a rotation.
+    pub(crate) sha256: Vec<[u8; 32]>,
     /// Whether they are written as a list, which releases before 0.10.0 cannot read.
     pub(crate) is_list: bool,
 }
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct JwtOptions {
-    /// Replaces `jwks_file`.
-    pub(crate) jwks_url: Option<Endpoint>,
-    /// Replaces `tenant_claim`.
-    pub(crate) tenant: Option<Arc<str>>,
-    /// Whether tokens with `token_use = "id"` are accepted.
-    pub(crate) accepts_id_tokens: bool,
-    /// Every `audience`, if that is a list. The public settings have only the first.
-    pub(crate) audience_list: Option<Vec<String>>,
+impl JwtSettings {
+    /// Whether this is the configured issuer, for any tenant.
+    pub(crate) fn is_issuer(&self, issuer: &str) -> bool {
+        match self.issuer.split_once(TENANT_PLACEHOLDER) {
+            Some((prefix, suffix)) => issuer.starts_with(prefix) && issuer.ends_with(suffix),
+            None => issuer == self.issuer,
+        }
+    }
 }
 
-impl JwtOptions {
-    /// The audiences of which a token must have one.
-    pub(crate) fn audiences<'a>(
-        &'a self,
-        settings: &'a JwtSettings,
-    ) -> impl Iterator<Item = &'a str> {
-        let single = std::slice::from_ref(&settings.audience);
-        self.audience_list.as_deref().unwrap_or(single).iter().map(String::as_str)
+impl TrustedHeader {
+    /// The tenant header and the secret header.
+    pub(super) fn headers(&self) -> impl Iterator<Item = &HeaderName> {
+        std::iter::once(&self.name).chain(self.secret.iter().map(|secret| &secret.header))
     }
 }
 
@@ -80,7 +118,7 @@ pub(crate) enum Rotation {
 }
 
 /// `[auth.forward]`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ForwardAuth {
     pub(crate) target: ForwardTarget,
     pub(crate) from: Vec<CredentialSource>,
@@ -93,7 +131,7 @@ pub(crate) struct ForwardAuth {
 }
 
 /// Where the auth endpoint is.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ForwardTarget {
     Url(Endpoint),
     /// A path, which goes wherever the gateway would send a client's request for it.
@@ -164,14 +202,30 @@ impl CredentialSource {
     }
 }
 
-impl Policy {
+impl AuthSettings {
+    /// The header fields that only a trusted gateway may set. No upstream sees them.
+    pub(crate) fn headers(&self) -> impl Iterator<Item = &HeaderName> {
+        self.trusted_header.iter().flat_map(TrustedHeader::headers)
+    }
+
+    /// The header in which a trusted proxy names the caller.
+    pub(crate) fn trusted_caller(&self) -> Option<&HeaderName> {
+        self.trusted_header.as_ref()?.caller.as_ref()
+    }
+
+    /// The tenant of every token, unless a claim names it.
+    pub(crate) fn jwt_tenant(&self) -> Option<&Arc<str>> {
+        match &self.jwt.as_ref()?.tenant {
+            JwtTenant::Fixed(tenant) => Some(tenant),
+            JwtTenant::Claim(_) => None,
+        }
+    }
+
     /// Whether a long token names another caller than it did in releases up to 0.12.0, or would.
     pub(crate) fn has_tokens_beside_delegate(&self) -> bool {
-        self.auth.jwt.is_some() && self.auth_options.delegates()
+        self.jwt.is_some() && self.delegates()
     }
-}
 
-impl AuthOptions {
     /// The header that may hold an API key if there is no `Authorization`.
     pub(crate) fn api_key_header(&self) -> &HeaderName {
         self.api_key_header.as_ref().unwrap_or(&API_KEY_HEADER)
@@ -195,6 +249,6 @@ impl AuthOptions {
 
     /// Whether a proxy or an auth endpoint names individual callers.
     pub(crate) fn names_callers(&self) -> bool {
-        self.trusted_caller.is_some() || self.forward.is_some()
+        self.trusted_caller().is_some() || self.forward.is_some()
     }
 }
