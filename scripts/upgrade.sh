@@ -3,7 +3,7 @@
 # is not replayed, replicas differ, or the feature version is activated too early or not at all.
 #
 # usage: scripts/upgrade.sh --from OLD [--to NEW] [--seconds N]
-#   --from OLD       the program that runs before: any earlier release, or this one
+#   --from OLD       the program that runs before: the previous release, or this one
 #   --to NEW         the program that takes over; otherwise a release build is made
 #   --seconds N      how long each step is under load                  [10]
 # Environment: TMPDIR holds the data.
@@ -69,7 +69,7 @@ start_gateway() {
     gateway=$!
 }
 gateway_ready() { curl --silent --fail --retry 10 --retry-delay 1 --retry-all-errors --output /dev/null "http://$(api 4)/readyz"; }
-feature_version() { ONCEGATE_TOKEN=$(<"$dir/admin.token") "$new" cluster status --api "$(api 1)" --json | jq ".feature_version.$1 // 5"; }
+feature_version() { ONCEGATE_TOKEN=$(<"$dir/admin.token") "$new" cluster status --api "$(api 1)" --json | jq ".feature_version.$1"; }
 # Prints how many distinct digests the replicas of a shard have, and how many distinct log positions.
 digests() {
     for replica in 1 2 3; do

@@ -34,9 +34,9 @@ pub use self::coverage::{Coverage, ShardCoverage};
 pub use self::directory::Backup;
 pub use self::fill::Fill;
 #[cfg(feature = "testing")]
-pub(crate) use self::manifest::{Manifest, legacy};
+pub(crate) use self::manifest::{Manifest, untagged};
 #[cfg(feature = "testing")]
-pub(crate) use self::objects::{JournalObject, LegacyIndex};
+pub(crate) use self::objects::{JournalObject, UntaggedIndex};
 pub use self::objects::{ObjectStore, download, holds_backup, is_in_use, run_continuously, upload};
 pub use self::recover::recover;
 pub use self::restore::{Restoration, begin_drill, begin_restore};

@@ -37,7 +37,6 @@ use crate::control::ControlPlane;
 use crate::control::report::{NodeStatus, Readiness};
 use crate::control::stats::Stats;
 use crate::error::SubmitError;
-use crate::features::RECORD_ANNEX;
 use crate::flow::Claimant;
 use crate::health::{Health, NodeReplication, QuorumRisk};
 use crate::raft::{IndeterminateRecord, RecordLookup, ShardDigest};
@@ -206,9 +205,7 @@ impl Client {
     ) -> Result<CommandOutput, SubmitError> {
         let qualifier = match command {
             Command::Claim(_) | Command::Import(_) | Command::Expire { .. } => self.qualifier,
-            Command::Resolve { .. } if self.feature_version() >= RECORD_ANNEX => {
-                Some(Qualifier::KeepDetails)
-            }
+            Command::Resolve { .. } => Some(Qualifier::KeepDetails),
             _ => None,
         };
 

@@ -7,7 +7,7 @@
 //!
 //! | constant | type | stored or sent |
 //! | --- | --- | --- |
-//! | [`ENVELOPE`] | any [`Enveloped`] type | replaces the formats in `legacy` from version 8 |
+//! | [`ENVELOPE`] | any [`Enveloped`] type | replaces the formats in `untagged` from version 8 |
 //! | [`COMPACT`] | the types in `compact` | replaces some envelopes from version 12 |
 //! | [`IDENTITY`] | `storage::identity::Identity` | file `node` of a data directory |
 //! | [`RECORDS_HEAD`] | `storage::records::Head` | record store, one per shard |
@@ -17,20 +17,15 @@
 //! | [`EXTENDED_SHARD_META`] | `raft::head::ShardMeta` | [`SHARD_META`] from feature version 7 |
 //! | [`META`] | `raft::head::MetaHead` | record store, within the head; snapshots |
 //! | [`META_ENTRY`] | `meta::change::Entry` | log entries of the meta group |
-//! | [`META_SUMMARY_HEAD`] | `legacy::metadata` | [`META`] from feature version 6 |
+//! | [`META_SUMMARY_HEAD`] | `untagged::metadata` | [`META`] from feature version 6 |
 //! | [`META_PROPOSAL`] | `meta::Proposal` | [`META_ENTRY`] from feature version 6 |
 //! | [`POLICY_BODY`], [`POLICY_CHUNK`] | `meta::chunks` | records of the meta group |
-//! | [`META_SUMMARY`], [`POLICY_CHUNK_REQUEST`] | `router::metadata_sync` | between processes |
-//! | [`FORWARD_META_COMMAND`] | `control::metadata` | between processes |
+//! | [`POLICY_CHUNK_REQUEST`] | `router::metadata_sync` | between processes |
 //! | [`META_HISTORY_HEAD`], [`NAMINGS_PROPOSAL`] | `meta::history` | the meta group, from version 7 |
-//! | [`META_SUMMARY_WITH_HISTORY`], [`FORWARD_NAMINGS`] | `meta::history` | between processes |
 //! | [`META_LAYOUT_HEAD`], [`LAYOUT_PROPOSAL`] | `meta::layout` | the meta group, from version 7 |
-//! | [`META_SUMMARY_WITH_LAYOUT`], [`FORWARD_LAYOUT`] | `meta::layout` | between processes |
 //! | [`META_ANNEX_HEAD`], [`ANNEX_PROPOSAL`] | `meta::annex` | the meta group, from version 7 |
-//! | [`META_SUMMARY_WITH_ANNEX`], [`FORWARD_ANNEX`] | `meta::annex` | between processes |
 //! | [`AUDIT_ENTRY`] | opaque bytes | records of the meta group; backups |
-//! | [`QUERY`], [`ANSWER`] | `control::queries` | between processes |
-//! | [`FORWARD_QUALIFIED`] | `router` | between processes |
+//! | [`QUERY`] | `control::queries` | between processes |
 //! | [`NAME_LOOKUP`], [`NAME_STATUS`] | `router::name_lookup` | between processes |
 //! | [`CENSUS`], [`CENSUS_PAGE`] | `control::census` | between processes |
 //! | [`FEATURE_REPORT`] | `router::feature_table` | between processes |
@@ -50,24 +45,21 @@
 //! | [`SNAPSHOT_CHUNK`] | `raft::snapshot::ChunkHead`, then records | between replicas |
 //! | [`SNAPSHOT_RECORDS`] | `storage::records::Chunk` | between replicas, within a chunk |
 //! | [`SNAPSHOT_FINISH`] | `raft::snapshot::Finish` | between replicas |
-//! | [`FORWARD`], [`RESPONSE`] | `router` | between nodes |
-//! | [`FORWARD_READ`], [`READ_RESPONSE`] | `router` | between nodes |
-//! | [`FORWARD_LIST`], [`LIST_RESPONSE`] | `router::list` | between nodes |
-//! | [`CONFIRMED`], [`CONFIRMED_WITH_LINKS`] | `router::confirmation` | between nodes |
-//! | [`CONFIRMED_WITH_QUALITY`] | the same, with `links::quality` | between processes, from version 12 |
+//! | [`FORWARD_READ`] | `router` | between nodes |
+//! | [`FORWARD_LIST`] | `router::list` | between nodes |
+//! | [`CONFIRMED_WITH_QUALITY`] | `router::confirmation` | between processes |
 //! | [`TICKET`] | a number, then a forwarded command | between replicas, from version 11 |
 //! | [`SYNCED`] | `raft::announcer::Synced` | between replicas, from version 11 |
 //! | [`PIECE`] | `raft::bulk::PieceHead`, then bytes | between replicas, from version 11 |
 //! | [`RELAY`] | an opcode, then its request | between processes, from version 11 |
-//! | [`FOLLOWER_READ`], [`FOLLOWER_READ_RESPONSE`] | a claim; `router::hedged_read` | between processes |
 //! | [`TRANSFER_LEADER`], [`TRANSFER_LEADER_RESPONSE`] | `router::eligibility` | between nodes |
-//! | [`META_KNOWN`], [`META_SHOWN`] | the version that is known; `meta::Meta` | between processes |
-//! | [`FORWARD_CHANGE`], [`CHANGE_RESPONSE`] | `control::metadata` | between processes |
-//! | [`EMPTY_REQUEST`], [`OPERATIONS_RESPONSE`] | nothing; `control::metadata` | between processes |
+//! | [`META_KNOWN`] | the version that is known | between processes |
+//! | [`CHANGE_RESPONSE`] | `control::metadata` | between processes |
+//! | [`EMPTY_REQUEST`] | nothing | between processes |
 //! | [`FORWARD_SHARD_COMMAND`], [`SHARD_COMMAND_RESPONSE`] | `router::shard_commands` | between processes |
 //! | [`PAGE_REQUEST`], [`PAGE`], [`EXTENDED_PAGE`] | `control::backup_pages` | between processes |
 //! | [`BACKUP`], [`BACKUP_WITH_CONSTANTS`] | `backup::Manifest` | file `backup` of a backup |
-//! | [`EXTENDED_BACKUP`] | `backup::manifest::legacy` | [`BACKUP`] from feature version 7 |
+//! | [`EXTENDED_BACKUP`] | `backup::manifest::untagged` | [`BACKUP`] from feature version 7 |
 //! | [`BACKUP_WITH_SETS`] | the same, and its shard sets | once the layout has changed |
 //! | [`BACKUP_WITH_ANNEX`] | the same, and its annex | once that is not empty |
 //! | [`BACKUP_INDEX`], [`BACKUP_PART`] | `backup::objects::index` | an object store |
@@ -78,7 +70,7 @@
 //! | [`TIME_REPORT`], [`ACCEPT_RESPONSE`] | `router::time_sync` | between processes |
 //! | [`SAVED_TIME`] | `node::saved_time::SavedTime` | file `clock` of a data directory |
 //! | [`KNOWN_PEERS`] | `types::address::Addresses` | file `peers`; between nodes |
-//! | [`HEALTH`], [`HEALTH_WITH_PAUSES`] | `health::Report` | between processes |
+//! | [`HEALTH_WITH_PAUSES`] | `health::Report` | between processes |
 //! | [`HEALTH_WITH_STORAGE`] | a kind of storage, then a report | to a process that requests it |
 //! | [`HEALTH_WITH_DUPLICATES`] | rejected processes, then the above | likewise |
 //! | [`HEALTH_ENVELOPE`] | the above, and a section for each later field | likewise |
@@ -92,8 +84,9 @@
 //! | [`FORM`] | `storage::identity::Formation` | between nodes |
 //! | [`FORM_STATUS`] | `formation::Status` | between nodes |
 //!
-//! A released format stays readable in every later release: data directories and backups outlive
-//! binaries. `testing/formats/released.txt` lists these formats, and a test fails if one is lost.
+//! A stored format stays readable in every later release: data directories and backups outlive
+//! binaries. A format that is only sent stays while the previous release sends it.
+//! `testing/formats/released.txt` lists both kinds, and a test fails if one is lost.
 //! A new format is written only when its readers are known to support it:
 //! - a response uses the [`WIRE`] version that its connection negotiated;
 //! - requests, log entries, records and snapshots wait for the [feature version](crate::features).
@@ -104,6 +97,7 @@
 //! its format. Record store keys are in `storage::records::keys`.
 
 mod encoding;
+mod messages;
 pub(crate) mod sealed;
 mod versions;
 
@@ -137,10 +131,11 @@ const LARGE_CLAIM_MAX: usize = 128 << 20;
 /// The newest wire version that this release speaks.
 pub(crate) const WIRE: u16 = crate::features::SUPPORTED;
 
-/// The oldest one. It never rises, so that any release can be upgraded directly.
+/// The oldest one that the handshake offers. It never rises, so that a peer of any release learns
+/// why it is refused, and an outdated clone is fenced.
 pub(crate) const WIRE_OLDEST: u16 = 4;
 
-/// The version byte of every [`Enveloped`] value. It differs from all legacy versions.
+/// The version byte of every [`Enveloped`] value. It differs from all untagged versions.
 pub(crate) const ENVELOPE: u8 = 64;
 /// Likewise for every [`CompactForm`].
 pub(crate) const COMPACT: u8 = 65;
@@ -154,23 +149,13 @@ pub(crate) const META: u8 = 4;
 pub(crate) const META_ENTRY: u8 = 4;
 pub(crate) const META_SUMMARY_HEAD: u8 = 5;
 pub(crate) const META_PROPOSAL: u8 = 5;
-pub(crate) const META_SUMMARY: u8 = 5;
-pub(crate) const FORWARD_META_COMMAND: u8 = 5;
 pub(crate) const META_HISTORY_HEAD: u8 = 6;
 pub(crate) const NAMINGS_PROPOSAL: u8 = 6;
-pub(crate) const META_SUMMARY_WITH_HISTORY: u8 = 6;
-pub(crate) const FORWARD_NAMINGS: u8 = 6;
 pub(crate) const META_LAYOUT_HEAD: u8 = 7;
 pub(crate) const LAYOUT_PROPOSAL: u8 = 7;
-pub(crate) const META_SUMMARY_WITH_LAYOUT: u8 = 7;
-pub(crate) const FORWARD_LAYOUT: u8 = 7;
 pub(crate) const META_ANNEX_HEAD: u8 = 8;
 pub(crate) const ANNEX_PROPOSAL: u8 = 8;
-pub(crate) const META_SUMMARY_WITH_ANNEX: u8 = 8;
-pub(crate) const FORWARD_ANNEX: u8 = 8;
 pub(crate) const QUERY: u8 = 1;
-pub(crate) const ANSWER: u8 = 1;
-pub(crate) const FORWARD_QUALIFIED: u8 = 8;
 pub(crate) const NAME_LOOKUP: u8 = 1;
 pub(crate) const NAME_STATUS: u8 = 1;
 pub(crate) const CENSUS: u8 = 1;
@@ -204,29 +189,18 @@ pub(crate) const TRANSFER_REPLY: u8 = 1;
 pub(crate) const SNAPSHOT_CHUNK: u8 = 2;
 pub(crate) const SNAPSHOT_RECORDS: u8 = 1;
 pub(crate) const SNAPSHOT_FINISH: u8 = 1;
-pub(crate) const FORWARD: u8 = 7;
-pub(crate) const RESPONSE: u8 = 8;
 pub(crate) const FORWARD_READ: u8 = 1;
-pub(crate) const READ_RESPONSE: u8 = 6;
 pub(crate) const FORWARD_LIST: u8 = 1;
-pub(crate) const LIST_RESPONSE: u8 = 6;
-pub(crate) const CONFIRMED: u8 = 6;
-pub(crate) const CONFIRMED_WITH_LINKS: u8 = 7;
 pub(crate) const CONFIRMED_WITH_QUALITY: u8 = 8;
 pub(crate) const TICKET: u8 = 1;
 pub(crate) const SYNCED: u8 = 1;
 pub(crate) const PIECE: u8 = 1;
 pub(crate) const RELAY: u8 = 1;
-pub(crate) const FOLLOWER_READ: u8 = 1;
-pub(crate) const FOLLOWER_READ_RESPONSE: u8 = 1;
 pub(crate) const TRANSFER_LEADER: u8 = 1;
 pub(crate) const TRANSFER_LEADER_RESPONSE: u8 = 2;
 pub(crate) const META_KNOWN: u8 = 1;
-pub(crate) const META_SHOWN: u8 = 4;
-pub(crate) const FORWARD_CHANGE: u8 = 4;
 pub(crate) const CHANGE_RESPONSE: u8 = 1;
 pub(crate) const EMPTY_REQUEST: u8 = 1;
-pub(crate) const OPERATIONS_RESPONSE: u8 = 1;
 pub(crate) const FORWARD_SHARD_COMMAND: u8 = 1;
 pub(crate) const SHARD_COMMAND_RESPONSE: u8 = 1;
 pub(crate) const PAGE_REQUEST: u8 = 1;
@@ -248,7 +222,6 @@ pub(crate) const TIME_REPORT: u8 = 1;
 pub(crate) const ACCEPT_RESPONSE: u8 = 1;
 pub(crate) const SAVED_TIME: u8 = 1;
 pub(crate) const KNOWN_PEERS: u8 = 1;
-pub(crate) const HEALTH: u8 = 1;
 pub(crate) const HEALTH_WITH_PAUSES: u8 = 2;
 pub(crate) const HEALTH_WITH_STORAGE: u8 = 3;
 pub(crate) const HEALTH_WITH_DUPLICATES: u8 = 4;
@@ -266,11 +239,6 @@ pub(crate) const STATS_REQUEST: u8 = 1;
 pub(crate) const STATS_HISTORY: u8 = 1;
 pub(crate) const FORM: u8 = 1;
 pub(crate) const FORM_STATUS: u8 = 1;
-
-/// Formats of [`WIRE_OLDEST`] that have been superseded.
-pub(crate) mod former {
-    pub(crate) const CONFIRMED: u8 = 5;
-}
 
 /// Why decoding failed. A partly decoded value is never used.
 #[derive(Debug, Error)]

@@ -46,7 +46,7 @@ impl ControlPlane {
         Self {
             backup: Arc::new(BackupPages::new(router.clone())),
             census: Arc::new(Census::new(router.clone(), scans.clone())),
-            metadata: Arc::new(MetadataService::new(router.clone(), scans.clone())),
+            metadata: Arc::new(MetadataService::new(router.clone())),
             queries: Arc::new(Queries::new(router.clone())),
             stats: Stats::new(router.clone()),
             status: StatusReporter::new(router.clone(), scans),

@@ -1,8 +1,13 @@
 //! The cluster feature version: the newest set of formats that every member can read.
 //!
-//! Each release supports the versions up to [`SUPPORTED`]. The meta group stores the active
-//! version, and its leader raises it once every node and every connected gateway supports a higher
-//! one. It never decreases. From then on, older processes are refused at the handshake.
+//! The meta group stores the active version, and its leader raises it once every node and every
+//! connected gateway supports a higher one. It never decreases. From then on, older processes are
+//! refused at the handshake.
+//!
+//! A release runs only the versions from [`OLDEST`] to [`SUPPORTED`], which are its *window*. Its
+//! data can still be older: a new cluster starts at [`BASELINE`], and a stopped one may have any
+//! version. The process then refuses every peer below the window, and serves and proposes nothing
+//! until [`OLDEST`] is active. Other code therefore needs no check of a version up to that one.
 //!
 //! To add a record field, a command or a policy setting: raise [`SUPPORTED`], name the new version
 //! here, give the value a tag with that version in its envelope, and propose it only when the
@@ -18,94 +23,56 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use protocol::envelope::FIRST_VERSION;
 
+use crate::error::SubmitError;
 use crate::types::NodeId;
 
-/// The version of a cluster that has never activated one: the formats of the first release.
+/// The version of a cluster that has never activated one.
 pub const BASELINE: u16 = 5;
 
-/// Adds host names, address changes and constants to the cluster metadata.
-pub const METADATA_EXTENSION: u16 = 6;
+// These versions decide how a stored log replays, so they stay when the window moves.
 
 /// Adds policies above [`INLINE_POLICY_BYTES_MAX`](crate::meta::INLINE_POLICY_BYTES_MAX).
-pub const LARGE_POLICIES: u16 = 6;
-
-/// Adds [request details](protocol::fingerprint::RequestDigest::details) and
-/// [extension commands](protocol::extension).
-pub const RECORD_DETAILS: u16 = 6;
-
-/// Adds the cluster's ID to backups.
-pub(crate) const BACKUP_ORIGIN: u16 = 7;
-
-/// Adds policies in which a final `{*name}` matches the rest of the path.
-pub const REST_ROUTES: u16 = 6;
-
-/// Adds integrity reports that let a majority outvote a replica with damaged records.
-pub(crate) const REPLICA_DISPUTES: u16 = 7;
-
-/// Adds cluster time, and with it [directives](protocol::machine::Directive) in shard logs. Before
-/// it, leaders stamp entries with their wall clocks.
-pub const CLUSTER_TIME: u16 = 7;
-
-/// Adds [provisional grants](protocol::Command::withdraw).
-pub const PROVISIONAL_GRANTS: u16 = 7;
-
-/// Every process matches middleware requests by the application framework's path.
-pub const FRAMEWORK_ROUTES: u16 = 7;
+pub(crate) const LARGE_POLICIES: u16 = 6;
 
 /// Adds [former namings](protocol::naming) and the policy history.
-pub const FORMER_NAMINGS: u16 = 7;
+pub(crate) const FORMER_NAMINGS: u16 = 7;
 
 /// Adds [shard sets](crate::meta::ShardSet) that come and go, and zones.
-pub const SHARD_SETS: u16 = 7;
+pub(crate) const SHARD_SETS: u16 = 7;
 
-/// Adds dead and drained nodes to the cluster metadata, and slow ones to health reports.
-pub const HEALING: u16 = 7;
+/// Stores records, commands and metadata as envelopes of tagged sections.
+pub(crate) const ENVELOPES: u16 = FIRST_VERSION;
 
-/// Adds the [annex](protocol::annex) to claims and records, and the qualifiers that write to it.
-pub const RECORD_ANNEX: u16 = 7;
+// An outdated clone may have any version, and must understand the report that fences it.
 
-/// Adds the audit log, sealed constants and quarantines that end per tenant or operation.
-pub const METADATA_ANNEX: u16 = 7;
+/// Adds evidence to integrity reports, so that a majority can outvote a damaged replica.
+pub(crate) const REPLICA_DISPUTES: u16 = 7;
 
-/// Adds searches, and backups to an object store.
-pub const LEADER_QUERIES: u16 = 7;
+/// Adds announced entries to integrity reports.
+pub(crate) const REPORTED_ANNOUNCEMENTS: u16 = 12;
 
-/// Stores and sends records, commands and metadata as envelopes of tagged sections.
-pub const ENVELOPES: u16 = FIRST_VERSION;
+/// Adds process IDs to the peer handshake.
+#[cfg(any(test, feature = "testing"))]
+pub const PROCESS_IDS: u16 = 14;
 
-/// Adds the sections, record names and policy settings of release 0.5.0.
-pub const RELEASE_0_5: u16 = 9;
+/// Adds the self-report of a fenced node to integrity reports.
+pub(crate) const SELF_REPORTS: u16 = 15;
 
-/// Adds the sections and policy settings of release 0.6.0.
-pub const RELEASE_0_6: u16 = 10;
+/// A self-report raises an alert, instead of stopping the cluster that receives it.
+pub(crate) const SELF_REPORT_ALERTS: u16 = 16;
 
-/// Adds the sections and policy settings of release 0.7.0, answers by followers, relayed requests
-/// and the placement of leaders by round trips.
-pub const RELEASE_0_7: u16 = 11;
+// The window.
 
-/// Adds the sections, policy settings and peer messages of release 0.8.0, compressed responses and
-/// compact records.
-pub const RELEASE_0_8: u16 = 12;
+/// The oldest version that this release runs, which is the newest of the previous release. To move
+/// the window, raise this and `PREVIOUS_RELEASE`, and delete the checks of the versions up to it.
+/// Only those that decide how stored data is read must stay.
+pub const OLDEST: u16 = 17;
 
-/// Adds the sections, policy settings and peer messages of release 0.9.0.
-pub const RELEASE_0_9: u16 = 13;
+/// The release whose newest version is [`OLDEST`].
+const PREVIOUS_RELEASE: &str = "0.12.0";
 
-/// Adds process IDs to the peer handshake, batches to restores, and early matches to the cursors of
-/// searches.
-pub const RELEASE_0_9_OPERATIONS: u16 = 14;
-
-/// Adds the policy settings and peer messages of release 0.10.0, the lag of cluster time to
-/// journals, and the correction of every deadline for a clock step.
-pub const RELEASE_0_10: u16 = 15;
-
-/// Adds the sections and peer messages of release 0.11.0.
-pub const RELEASE_0_11: u16 = 16;
-
-/// Adds the policy settings of release 0.12.0, and a second ending of an operation's quarantine.
-pub const RELEASE_0_12: u16 = 17;
-
-/// Adds the policy settings of release 0.13.0, and the context of a request.
-pub const RELEASE_0_13: u16 = 18;
+/// Adds the context of a request, the verification of long tokens, and their policy settings.
+pub const REQUEST_CONTEXT: u16 = 18;
 
 /// Adds claims that resume no journal without a pin.
 pub const PINNED_JOURNALS: u16 = 19;
@@ -128,6 +95,18 @@ pub const UNIQUE_REFERENCES: u16 = 20;
 /// The newest version that this release supports. It is also its wire version.
 pub const SUPPORTED: u16 = LATE_RESPONSES;
 
+/// Refuses a peer whose newest `version` is below the window. Both sides log the error.
+pub(crate) fn require_window(version: u16) -> Result<(), String> {
+    if version >= OLDEST {
+        return Ok(());
+    }
+    Err(format!(
+        "one of the two processes supports only feature version {version}, and the other needs \
+         {OLDEST} or later; upgrade every node and gateway to oncegate {PREVIOUS_RELEASE} first, \
+         or stop them all and then start the new binary"
+    ))
+}
+
 /// The active version as one process knows it. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct ActiveVersion(Arc<AtomicU16>);
@@ -135,6 +114,16 @@ pub(crate) struct ActiveVersion(Arc<AtomicU16>);
 impl ActiveVersion {
     pub(crate) fn get(&self) -> u16 {
         self.0.load(Ordering::Relaxed).max(BASELINE)
+    }
+
+    /// Whether [`OLDEST`] is known to be active, so that this process may serve and propose.
+    pub(crate) fn is_in_window(&self) -> bool {
+        self.get() >= OLDEST
+    }
+
+    /// Fails with a definite error, which the router retries, until [`Self::is_in_window`].
+    pub(crate) fn require_window(&self) -> Result<(), SubmitError> {
+        if self.is_in_window() { Ok(()) } else { Err(SubmitError::NoLeader) }
     }
 
     /// Raises the version, and returns whether it was lower.
@@ -159,7 +148,12 @@ pub struct FeatureStatus {
 impl FeatureStatus {
     /// The newest version that every member supports.
     pub(crate) fn common(&self) -> u16 {
-        self.nodes.values().copied().fold(self.gateways, u16::min)
+        self.common_to_nodes().min(self.gateways)
+    }
+
+    /// The newest version that every node supports.
+    pub(crate) fn common_to_nodes(&self) -> u16 {
+        self.nodes.values().copied().fold(SUPPORTED, u16::min)
     }
 
     /// Names the members that prevent [`SUPPORTED`] from being activated.

@@ -88,9 +88,9 @@ impl Health {
         self.reports.borrow().clone()
     }
 
-    /// Sends the local node's report in the caller's wire version.
-    pub(crate) fn serve(&self, version: u16, request: &[u8], reply: Reply) {
-        reply.send(self.monitor.report(&self.router).respond(version, request).into());
+    /// Sends the local node's report.
+    pub(crate) fn serve(&self, reply: Reply) {
+        reply.send(self.monitor.report(&self.router).respond().into());
     }
 
     pub(crate) fn ephemeral_storage(&self, node: NodeId) -> Option<EphemeralStorage> {

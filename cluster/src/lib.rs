@@ -20,7 +20,6 @@ mod compact;
 mod control;
 mod flow;
 mod health;
-mod legacy;
 mod links;
 pub mod meta;
 mod node;
@@ -35,6 +34,7 @@ pub mod testing;
 mod timings;
 mod transport;
 mod types;
+mod untagged;
 
 pub use backup::objects::download_with_progress;
 pub use capacity::{DefaultQuotas, Pressure, StorageReport, StorageUse, TenantUse};

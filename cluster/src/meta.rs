@@ -55,7 +55,7 @@ use crate::types::{NodeId, Quota};
 pub const POLICY_BYTES_MAX: usize = 32 << 20;
 
 /// The largest policy text in one log entry. A larger one is stored in chunks, which requires
-/// [`LARGE_POLICIES`](crate::features::LARGE_POLICIES). Replaying old logs depends on this value.
+/// `features::LARGE_POLICIES`. Replaying old logs depends on this value.
 pub const INLINE_POLICY_BYTES_MAX: usize = 1 << 20;
 
 /// The cluster metadata.

@@ -204,7 +204,6 @@ impl Node {
         let meta_group = starter.meta_group().await?;
         let addresses = addresses_of(&config.peers, &config.addresses);
         let router = Arc::new(starter.router(&config, addresses, &meta_group));
-        starter.windows.follow(&router.features.active);
         if config.checks_backup {
             router.first_look.expect();
         }
@@ -400,7 +399,7 @@ impl NodeService {
     ) {
         let (router, control) = (client.router().clone(), client.control());
         match opcode {
-            Opcode::Health => client.health().serve(from.version, &body, reply),
+            Opcode::Health => client.health().serve(reply),
             Opcode::Traffic => client.health().traffic.serve(from.node, &body, reply),
             Opcode::Services => client.health().services.serve(from.node, &body, reply),
             Opcode::ClusterTime => router.serve_time(reply),
@@ -422,7 +421,7 @@ impl NodeService {
             Opcode::FollowerRead => router.serve_follower_read(&body, reply),
             Opcode::Confirm => {
                 router.features.observe(from);
-                router.serve_confirm(from.version, reply);
+                router.serve_confirm(reply);
             }
             Opcode::Features => reply.send(router.features.report(from)),
             Opcode::GetPolicyChunk => router.serve_policy_chunk(&body, reply),
@@ -435,7 +434,6 @@ impl NodeService {
             Opcode::Advertise => router.serve_advertisement(from.node, &body, reply),
             Opcode::GetMetadata => router.serve_meta(&body, reply),
             Opcode::ChangeMetadata => control.metadata.clone().serve_change(&body, reply),
-            Opcode::ListOperations => control.metadata.clone().serve_operations(shard, reply),
             Opcode::RenameHeartbeat => control.metadata.serve_drive(reply),
             Opcode::LookUpName => router.serve_name_lookup(shard, &body, reply),
             Opcode::Census => control.census.clone().serve(shard, &body, reply),
@@ -495,7 +493,7 @@ impl Service for NodeService {
             return reply.refuse();
         }
         if request.kind == u8::from(Opcode::ChecksBackup) {
-            // Never refused, because the founder takes a refusal for an older release.
+            // Never refused, because a founder of the previous release takes that for a no.
             return reply.send(first_hold::response(self.checks_backup));
         }
         let Some(client) = self.client.get() else { return reply.refuse() };

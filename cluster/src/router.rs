@@ -88,7 +88,6 @@ use crate::capacity::Capacity;
 use crate::clock::{self, ClockGuard};
 use crate::config::Peer;
 use crate::error::SubmitError;
-use crate::features::RELEASE_0_7;
 use crate::flow::{Claimant, Flow};
 use crate::links::Links;
 use crate::meta::placement::SlotTable;
@@ -427,7 +426,7 @@ impl Router {
         qualifier: Option<Qualifier>,
         deadline: Instant,
     ) -> SubmitResult {
-        self.features.active.check(&(command, qualifier), || command.to_untagged().is_some())?;
+        self.features.active.check(&(command, qualifier))?;
         let Some(remote) = self.command_route(id)? else {
             let shard = self.shard(id).ok_or(SubmitError::NoLeader)?;
             let response = pin!(submit_here(&shard, command.clone(), qualifier, deadline));
@@ -448,16 +447,13 @@ impl Router {
         qualifier: Option<Qualifier>,
         deadline: Instant,
     ) -> SubmitResult {
-        let saves_time = !remote.is_relay
-            && self.links.is_distant(remote.node)
-            && self.features.active() >= RELEASE_0_7;
+        let saves_time = !remote.is_relay && self.links.is_distant(remote.node);
         let shard = saves_time.then(|| self.shard(remote.shard)).flatten();
         let expected = shard.map(|shard| shard.replica().expect_answer());
         let ticket = expected.as_ref().map(|expected| expected.ticket());
 
         // Pinned here, because futures passed by value are stored twice.
-        let encoding = self.features.encoding();
-        let response = pin!(remote.submit(command, qualifier, ticket, encoding, deadline));
+        let response = pin!(remote.submit(command, qualifier, ticket, deadline));
         let response = pin!(self.response_of(remote, response));
         let response = pin!(self.unless_stranded(remote.shard, Some(remote), command, response));
         let Some(expected) = expected else { return response.await };

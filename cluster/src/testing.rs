@@ -2,3 +2,5 @@
 
 pub mod formats;
 pub mod simulation;
+
+pub use crate::backup::objects::index_without_proofs;

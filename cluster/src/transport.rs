@@ -187,6 +187,11 @@ pub(crate) trait Transport: Send + Sync {
     /// Which processes this one accepts, and whether they accept it.
     fn processes(&self) -> &Processes;
 
+    /// The wire version that this node shares with `peer`, if it has ever been connected.
+    fn version_with(&self, peer: NodeId) -> Option<u16> {
+        self.processes().version_of(peer)
+    }
+
     /// The unresolved handshake rejections between this node and its peers.
     fn refusals(&self) -> Vec<Refusal>;
 

@@ -16,7 +16,7 @@ mod request_digest;
 mod tests;
 
 pub use annex::Trail;
-pub use command::{Batch, Claim, Command, CommandOutput, Import, LogEntry, Outcome, Verdict};
-pub use convert::{NoUntaggedForm, to_untagged};
+pub use command::{Batch, Claim, Command, Import, LogEntry, Verdict};
+pub use convert::to_untagged;
 pub use record::{Generation, Record, RecordPolicy, Tombstone};
 pub use request_digest::RequestDigest;

@@ -28,7 +28,7 @@ use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{KEY_MAX, Mode, Policy, Role, RouteMatch};
 use crate::net::body::buffer;
 use crate::problem::Problem;
-use crate::service::audit::{active, check_reason};
+use crate::service::audit::check_reason;
 use crate::service::backend::Store;
 use crate::service::naming::{self, Caller, Located, Search, Subject};
 use crate::service::sub_account;
@@ -182,7 +182,7 @@ impl<'a> Call<'a> {
         let trail = request.extensions().get::<Trail>().cloned().unwrap_or_default();
         let reservation = api.memory.for_in_flight_work();
         let body = buffer::read(request.into_body(), BODY_MAX, reservation).await?;
-        let audit_log = active(api.backend.client()).await;
+        let audit_log = api.backend.client();
         let deadline = Instant::now() + SUBMIT_TIMEOUT;
         Ok(Self { policy: &api.policy, admin, body, deadline, audit_log, trail })
     }

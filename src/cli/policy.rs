@@ -202,20 +202,16 @@ fn apply(args: &ApplyArgs) -> Result<(), CliError> {
 
 /// Posts a change, and prints its result. `file` names the policy in diagnostics.
 fn submit(api: &ApiArgs, body: PolicyBody, file: &Path) -> Result<(), CliError> {
-    let lockout = confirm::warning(api, file, &body.policy);
-    if let Some(warning) = &lockout
-        && !body.check
-        && confirm::has_person(api.json)
-    {
+    if !body.check && confirm::has_person(api.json) && confirm::lacks_operator(file, &body.policy) {
         // An invalid policy gets its errors, and no question.
-        api.post_file(PATH, PolicyBody { check: true, ..body.clone() }, file, APPLY_TIMEOUT)?;
-        confirm::ask(warning)?;
+        let check = PolicyBody { check: true, ..body.clone() };
+        let checked = api.post_file(PATH, check, file, APPLY_TIMEOUT)?;
+        let mut warnings = checked["warnings"].as_array().into_iter().flatten();
+        let lockout = warnings.find(|warning| warning["rule"] == LAST_ADMIN);
+        lockout.and_then(|warning| warning["message"].as_str()).map_or(Ok(()), confirm::ask)?;
     }
 
-    let mut response = api.post_file(PATH, body, file, APPLY_TIMEOUT)?;
-    if let Some(warning) = lockout {
-        confirm::add_to(&mut response, warning);
-    }
+    let response = api.post_file(PATH, body, file, APPLY_TIMEOUT)?;
     print(&response, api.json)
 }
 
@@ -263,7 +259,7 @@ fn apply_by_secret(args: &ApplyArgs, config: &Path) -> Result<(), CliError> {
                 let check = PolicyUpdate { check: true, ..update.clone() };
                 let warnings = policy::apply(&store, check).await.map_err(failed)?.warnings;
                 let lockout = warnings.iter().find(|warning| warning.rule == LAST_ADMIN);
-                lockout.map_or(Ok(()), confirm::ask)?;
+                lockout.map_or(Ok(()), |warning| confirm::ask(&warning.message))?;
             }
             policy::apply(&store, update).await.map_err(failed)
         };

@@ -137,7 +137,6 @@ fn jwt(section: &Section<'_>) -> Option<JwtSettings> {
     Some(JwtSettings {
         issuer: issuer.value,
         audiences: audiences?,
-        has_audience_list: section.is_list("audience"),
         keys: jwks_url.map_or_else(|| JwtKeys::File(jwks_file.unwrap_or_default()), JwtKeys::Url),
         tenant: tenant.map_or_else(claim, JwtTenant::Fixed),
         accepts_id_tokens,
@@ -200,7 +199,7 @@ fn shared_secret(
     }
 
     let sha256 = digests?.into_iter().map(|digest| digest.value).collect();
-    Some(SharedSecret { header: header?, sha256, is_list: section.is_list("secret_sha256") })
+    Some(SharedSecret { header: header?, sha256 })
 }
 
 /// Reads certificate names, normalized like [`Client::names`](crate::net::listener::Client).

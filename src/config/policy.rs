@@ -3,7 +3,6 @@
 pub(super) mod active;
 pub(super) mod admins;
 mod audit;
-pub(crate) mod baseline;
 pub(super) mod cors;
 pub(super) mod homes;
 pub(crate) mod lookalikes;

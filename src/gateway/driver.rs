@@ -208,9 +208,7 @@ impl Driver {
 
     fn execute(&mut self, action: Action) -> ControlFlow<()> {
         match action {
-            Action::Submit { number, command: Command::Unknown { name, grant, .. } }
-                if self.job.backend.stores_details() =>
-            {
+            Action::Submit { number, command: Command::Unknown { name, grant, .. } } => {
                 self.submit(number, Command::Unknown { name, grant, cause: self.resender.cause() });
             }
             Action::Submit { number, command } => self.submit(number, command),

@@ -349,26 +349,19 @@ impl Finished<'_> {
     }
 
     /// The command that records the outcome.
-    pub(crate) fn command(&self, store: &Store, memory: BodyMemory) -> Command {
+    pub(crate) fn command(&self, memory: BodyMemory) -> Command {
         let (name, grant) = (self.name.clone(), self.grant);
-        // Earlier releases cannot decode this cause.
-        let failure = if store.supports(cluster::features::ENVELOPES) {
-            Cause::HandlerError
-        } else {
-            Cause::Reported
-        };
         let status = self.response.as_ref().map(|(head, _)| head.status.as_u16());
         let command = match self.disposition(memory) {
             Disposition::Store(response) => Command::Complete { name, grant, response },
             Disposition::Retryable => {
                 Command::Release { name, grant, evidence: ReleaseEvidence::Response }
             }
-            Disposition::Unknown if store.stores_details() => Command::Unknown {
+            Disposition::Unknown => Command::Unknown {
                 name,
                 grant,
-                cause: status.map_or(failure, Cause::UpstreamStatus),
+                cause: status.map_or(Cause::HandlerError, Cause::UpstreamStatus),
             },
-            Disposition::Unknown => Command::Unknown { name, grant, cause: Cause::Reported },
         };
         journal::reported(command, self.progress.as_ref(), self.steps.as_deref())
     }

@@ -6,7 +6,6 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use cluster::features::RELEASE_0_5;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Request};
 use protocol::execution::CLAIM_TIMEOUT;
@@ -107,9 +106,6 @@ impl Gateway {
             let detail = format!("this operation accepts bodies of up to {STORED_BODY_MAX} bytes");
             let known = found.as_ref().and_then(Record::occupant).map(drop);
             return known.ok_or_else(|| Problem::new(Code::BodyTooLarge, detail));
-        }
-        if !store.supports(RELEASE_0_5) {
-            return Err(Problem::unavailable("resume_for needs every member to be upgraded"));
         }
         let plain = encode(head, body, client, identity, route.service.unwrap_or_default());
         // A proxy that names only the tenant does not tell its callers apart.

@@ -49,7 +49,6 @@ pub(crate) use self::catalogue::ignored_key;
 pub(crate) use self::findings::Finding;
 pub(crate) use self::jobs::JobCounter;
 pub(crate) use self::site::Site;
-pub(crate) use self::storage::CHOOSE_ROWS;
 pub(crate) use self::symptom::Symptom;
 use crate::config::{OperationSettings, Policy};
 

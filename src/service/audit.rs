@@ -7,11 +7,10 @@ mod entry;
 mod imports;
 pub(crate) mod retention;
 
-use std::sync::{LazyLock, Mutex};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster::features::METADATA_ANNEX;
 use cluster::meta::{AuditId, Refusal};
 use cluster::{Certainty, Client, SubmitError};
 use protocol::{Millis, Timestamp};
@@ -31,9 +30,6 @@ const BEST_EFFORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long an outcome is retried in the background.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How long a new cluster or process may take to learn its feature version.
-const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -59,31 +55,17 @@ impl From<AuditError> for Problem {
 #[derive(Clone)]
 #[must_use]
 pub(crate) struct OpenEntry {
-    /// `None` if the cluster has no audit log yet.
+    /// `None` if the action is not logged.
     place: Option<(Client, AuditId)>,
     entry: Entry,
     /// How long [`Self::finish`] waits.
     patience: Duration,
 }
 
-/// Returns the client if the cluster has an audit log. Only the first calls of a process wait for
-/// that, so that a rolling upgrade does not delay every action.
-pub(crate) async fn active(client: Option<&Client>) -> Option<&Client> {
-    static UNTIL: LazyLock<Instant> = LazyLock::new(|| Instant::now() + ACTIVATION_TIMEOUT);
-    let client = client?;
-    while client.feature_version() < METADATA_ANNEX {
-        if Instant::now() >= *UNTIL {
-            return None;
-        }
-        sleep(PAUSE).await;
-    }
-    Some(client)
-}
-
 impl Entry {
     /// Commits the entry. The action must not be attempted if this fails.
     pub(crate) async fn begin(self, client: Option<&Client>) -> Result<OpenEntry, AuditError> {
-        let open = self.open(client, WRITE_TIMEOUT).await;
+        let open = self.open(client, WRITE_TIMEOUT);
         let Err(error) = open.write(WRITE_TIMEOUT).await else { return Ok(open) };
         if matches!(&error, AuditError::Submit(it) if it.certainty() == Certainty::Indefinite) {
             // The entry may be committed yet.
@@ -94,16 +76,16 @@ impl Entry {
 
     /// For an action that may be needed to make the metadata group available again.
     pub(crate) async fn begin_best_effort(self, client: Option<&Client>) -> OpenEntry {
-        let open = self.open(client, BEST_EFFORT_TIMEOUT).await;
+        let open = self.open(client, BEST_EFFORT_TIMEOUT);
         match open.write(BEST_EFFORT_TIMEOUT).await {
             Ok(()) => open,
             Err(_) => OpenEntry { patience: Duration::ZERO, ..open },
         }
     }
 
-    async fn open(self, client: Option<&Client>, patience: Duration) -> OpenEntry {
+    fn open(self, client: Option<&Client>, patience: Duration) -> OpenEntry {
         static LAST: Mutex<Option<AuditId>> = Mutex::new(None);
-        let place = active(client).await.map(|client| {
+        let place = client.map(|client| {
             let mut last = LAST.lock().expect("no holder panics");
             let id = next_id(*last, client.time());
             (client.clone(), *last.insert(id))

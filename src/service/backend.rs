@@ -11,12 +11,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::features::{ENVELOPES, FORMER_NAMINGS};
 use cluster::meta::{Change, Meta, Refusal};
 use cluster::{Bottleneck, ClaimError, ClaimOptions, Client, ShardDigest, SubmitError};
 use futures_util::future::BoxFuture;
 use protocol::journal::Database;
-use protocol::lineage::Handover;
 use protocol::naming::Qualifier;
 use protocol::{Claim, Command, CommandOutput, Record, RecordName};
 
@@ -60,20 +58,6 @@ impl Store {
         }
     }
 
-    /// Whether records can keep a [lineage](protocol::lineage).
-    pub(crate) fn stores_lineage(&self) -> bool {
-        self.supports(ENVELOPES)
-    }
-
-    /// What the release of an indeterminate key passes on to its retry.
-    pub(crate) fn handover(&self, new_key: bool) -> Handover {
-        match (self.stores_lineage(), new_key) {
-            (false, _) => Handover::None,
-            (true, false) => Handover::SameKey,
-            (true, true) => Handover::NewKey,
-        }
-    }
-
     /// Whether every replica has reached a [feature version](cluster::features).
     pub(crate) fn supports(&self, version: u16) -> bool {
         self.feature_version() >= version
@@ -90,35 +74,32 @@ impl Store {
         }
     }
 
-    /// This store for one record, whose claims and imports carry `qualifier`. `None` if the
-    /// cluster does not support qualifiers.
-    pub(crate) fn qualified(&self, qualifier: Qualifier) -> Option<Self> {
+    /// This store for one record, whose claims and imports carry `qualifier`.
+    pub(crate) fn qualified(&self, qualifier: Qualifier) -> Self {
         match self {
-            Self::Cluster(client, encryption) => self
-                .supports(FORMER_NAMINGS)
-                .then(|| Self::Cluster(client.qualified(qualifier), encryption.pinned())),
-            #[cfg(test)]
-            Self::Memory(memory) => {
-                self.supports(FORMER_NAMINGS).then(|| memory.qualified(qualifier).store())
+            Self::Cluster(client, encryption) => {
+                Self::Cluster(client.qualified(qualifier), encryption.pinned())
             }
+            #[cfg(test)]
+            Self::Memory(memory) => memory.qualified(qualifier).store(),
         }
     }
 
-    /// Up to `limit` of each shard's newest records; `None` if the cluster cannot list them yet.
+    /// Up to `limit` of each shard's newest records.
     pub(crate) async fn recent_records(
         &self,
         tenants: Option<BTreeSet<String>>,
         limit: usize,
         deadline: Instant,
-    ) -> Result<Option<Vec<(RecordName, Record)>>, SubmitError> {
-        let Some((client, encryption)) = self.cluster().filter(|_| self.supports(ENVELOPES)) else {
-            return Ok(None);
+    ) -> Result<Vec<(RecordName, Record)>, SubmitError> {
+        let Some((client, encryption)) = self.cluster() else {
+            return Ok(Vec::new());
         };
         let mut records = client.recent(tenants, limit, deadline).await?.records;
         for (name, record) in &mut records {
             encryption.decrypt_record(name, record)?;
         }
-        Ok(Some(records))
+        Ok(records)
     }
 
     /// Whether the shard of `name` is changing its leader while this process reaches a majority.
@@ -149,7 +130,7 @@ impl Store {
 
     /// The link or the disk that delays the commands of `name`, if any.
     pub(crate) fn bottleneck(&self, name: &RecordName) -> Option<Bottleneck> {
-        let Some(client) = self.client() else { return None };
+        let client = self.client()?;
         client.bottleneck(|| self.stored_name(name).ok())
     }
 
@@ -179,8 +160,7 @@ impl Store {
 
     /// Sets [`Self::has_journal`], and returns whether that is known to have succeeded.
     pub(crate) async fn note_journal(&self, operation: &str, has: bool, deadline: Instant) -> bool {
-        let client = self.client().filter(|_| self.supports(cluster::features::RELEASE_0_5));
-        let Some(client) = client else { return false };
+        let Some(client) = self.client() else { return false };
         matches!(client.note_journal(operation, has, deadline).await, Ok(Ok(_)))
     }
 

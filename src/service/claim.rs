@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use cluster::features::{RELEASE_0_7, RELEASE_0_8, RELEASE_0_10, RELEASE_0_11};
 use http::HeaderMap;
 use protocol::fingerprint::OutlineKey;
 use protocol::record::{OnUnknown, RecordPolicy};
@@ -110,9 +109,9 @@ impl<'a> ClaimBuilder<'a> {
     ) -> Result<PreparedClaim, Problem> {
         let name = self.record.name.clone();
         let had_other_name = self.had_other_name(store, &content);
-        let details = store.stores_details().then(|| self.details(&content, &name, store));
+        let mut details = self.details(&content, &name, store);
         let input = ClaimInput::new(content, || OutlineKey::new(&store.outline_secret(), &name));
-        let is_indexed = self.route.settings.is_indexed() && store.stores_annex();
+        let is_indexed = self.route.settings.is_indexed();
         let (policy, route, tenant) = (self.policy, self.route, &self.record.identity.tenant);
         let journal = super::journal::claim(store, self.policy, self.route, &name, self.proof)?;
         let journal = journal.filter(|_| self.may_resume);
@@ -129,18 +128,14 @@ impl<'a> ClaimBuilder<'a> {
             }
         }
         if is_indexed {
-            let details = Details::decode(&claim.name, details.as_deref(), Fence::new(0, 0));
+            let details = Details::decode(&claim.name, Some(&details), Fence::new(0, 0));
             claim.set_search_terms(details.terms());
         }
-        if let Some(mut details) = details {
-            if store.supports(RELEASE_0_10) {
-                prepared.input.comparison(route.settings, &claim.print).put(&mut details);
-                if let Some(gateway) = own_gateway().filter(|_| is_gateway) {
-                    gateway.put_place(&mut details);
-                }
-            }
-            claim.print.set_details(details).expect("encoded details are bounded");
+        prepared.input.comparison(route.settings, &claim.print).put(&mut details);
+        if let Some(gateway) = own_gateway().filter(|_| is_gateway) {
+            gateway.put_place(&mut details);
         }
+        claim.print.set_details(details).expect("encoded details are bounded");
         super::quarantine::mark(claim, store, policy, route, tenant);
         Ok(prepared)
     }
@@ -195,9 +190,7 @@ impl<'a> ClaimBuilder<'a> {
         };
         let upstream_key = upstream_key.filter(|key| !is_misleading(key));
         let protocol = self.route.settings.protocol();
-        let is_compact = store.supports(RELEASE_0_8);
-        NewDetails { origin, content, upstream_key, references, protocol, hides_key, is_compact }
-            .encode(name)
+        NewDetails { origin, content, upstream_key, references, protocol, hides_key }.encode(name)
     }
 
     /// Like [`Self::build`], in the separate key space of shadow mode. There, a request without a
@@ -243,13 +236,9 @@ impl<'a> ClaimBuilder<'a> {
             .with_protocol(self.route.settings.protocol())
             .requiring_match(is_name_shared || requires_match(policy, route, tenant, credential));
         let mut request_digest = input.request_digest(route.settings);
-        if store.supports(RELEASE_0_11) {
-            input.note_escapes(&mut request_digest);
-        }
+        input.note_escapes(&mut request_digest);
         let name = name(&request_digest.fingerprint);
-        let lookup = route.settings.reconcile.as_ref().filter(|_| store.stores_lineage());
-        // Until every replica knows the rule, the key waits for an operator.
-        let expires_unknown = self.terms.expires_unknown && store.supports(RELEASE_0_7);
+        let lookup = route.settings.reconcile.as_ref();
         let token = Token::new(rand::random());
         let claim = Claim {
             holder: match self.attempt {
@@ -262,8 +251,8 @@ impl<'a> ClaimBuilder<'a> {
             provisional: false,
             quarantine: None,
             lease: self.lease,
-            terms: RecordPolicy { expires_unknown, ..self.terms },
-            keeps_attempts: store.stores_lineage(),
+            terms: self.terms,
+            keeps_attempts: true,
             lookup_max_age: lookup.map(|it| it.max_age),
             naming: self.policy.naming_version(),
             token,

@@ -89,8 +89,6 @@ pub(crate) struct NewDetails<'a> {
     pub(crate) protocol: Protocol,
     /// Whether the record's name will hold only a digest of the key.
     pub(crate) hides_key: bool,
-    /// Whether every process reads a compact head.
-    pub(crate) is_compact: bool,
 }
 
 /// The details of a stored record. All are absent if it predates them or was erased.
@@ -118,13 +116,13 @@ pub(crate) struct Details<'a> {
 impl NewDetails<'_> {
     /// Encodes the details of the record `name`.
     pub(crate) fn encode(&self, name: &RecordName) -> Vec<u8> {
+        self.encode_with(name, |head, out| head.put_compact(out))
+    }
+
+    fn encode_with(&self, name: &RecordName, put_head: fn(&Head<'_>, &mut Vec<u8>)) -> Vec<u8> {
         let mut out = Vec::with_capacity(128);
         let head = self.head(name);
-        if self.is_compact {
-            head.put_compact(&mut out);
-        } else {
-            head.put_tagged(&mut out);
-        }
+        put_head(&head, &mut out);
 
         if let Some(trace) = &self.origin.trace {
             put(&mut out, TRACE, &[&trace.trace_id, &trace.span_id]);

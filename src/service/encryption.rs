@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster::SubmitError;
-use cluster::features::RELEASE_0_8;
 use protocol::command::Verdict;
 use protocol::record::State;
 use protocol::steps::Steering;
@@ -190,8 +189,8 @@ impl Encryption {
         Ok(name.clone())
     }
 
-    /// Converts a command to its stored form at a feature version, and returns its stored name.
-    fn encrypt(&self, command: &mut Command, version: u16) -> Result<RecordName, SubmitError> {
+    /// Converts a command to its stored form, and returns its stored name.
+    fn encrypt(&self, command: &mut Command) -> Result<RecordName, SubmitError> {
         let (name, response) = match command {
             Command::Claim(claim) => return self.encrypt_claim(claim),
             Command::Import(import) => (&mut import.name, Some(&mut import.response)),
@@ -236,9 +235,7 @@ impl Encryption {
 
         let keys = self.encrypting();
         let key = keys.as_deref().map(Keyring::primary);
-        if version >= RELEASE_0_8
-            && let Some(packed) = packed_response(key, name, response)
-        {
+        if let Some(packed) = packed_response(key, name, response) {
             *response = packed;
         } else if let Some(key) = key {
             encrypt_response(key, name, response);

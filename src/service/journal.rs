@@ -4,7 +4,7 @@ mod databases;
 mod operation;
 pub(crate) mod wire;
 
-use cluster::features::{PINNED_JOURNALS, RELEASE_0_7};
+use cluster::features::PINNED_JOURNALS;
 use cluster::meta::{EndedScope, Quarantine};
 use metrics::{counter, gauge};
 use protocol::journal::{Access, Journal, JournalClaim, Marker, Progress, Sender};
@@ -63,12 +63,6 @@ pub(super) fn claim(
     let (Some(resume), operation) = (route.settings.resume(), route.settings) else {
         return Ok(None);
     };
-    if !store.supports(RELEASE_0_7) {
-        return Err(Problem::unavailable(
-            "the cluster cannot resume requests until every member is upgraded; nothing was \
-             executed",
-        ));
-    }
     // The hash of a plain name would let whoever reads a record guess a hidden key.
     let mut claim = JournalClaim::new(&store.stored_name(&name.with_home(None))?, resume.provider);
     let shared = ResumingOperation::named(&operation.name);

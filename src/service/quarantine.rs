@@ -35,7 +35,6 @@ pub(crate) mod upkeep;
 use std::time::{Duration, Instant};
 
 use cluster::ClusterTime;
-use cluster::features::ENVELOPES;
 use cluster::meta::Quarantine;
 use protocol::annex::{LookupResult, QuarantineRule};
 use protocol::lease::DRAIN_MARGIN;
@@ -66,10 +65,6 @@ pub(super) fn mark(
     route: &RouteMatch<'_>,
     tenant: &str,
 ) {
-    // A held key needs the annex of its record.
-    if !store.stores_annex() {
-        return;
-    }
     claim.quarantine = rule_under(store, policy, route, tenant);
     if let Some(QuarantineRule::Hold { .. } | QuarantineRule::HoldUntilDecided { .. }) =
         claim.quarantine
@@ -102,13 +97,10 @@ pub(super) fn rule_under(
         // payment may be the retry of a lost one, so it always needs a decision of its own.
         let frees =
             ended == Some(EndedBy::Operator) && operation.reconcile.is_none() && !operation.money;
-        // `HoldUntilDecided` and `ExemptUnlessHeld` need the feature version `ENVELOPES`. Before
-        // that version, every ending gives `Exempt`, which releases the key despite a reconciler.
-        match (ended, store.supports(ENVELOPES)) {
-            (None, false) => QuarantineRule::Hold { restored_at, lookup_max_age },
-            (None, true) => QuarantineRule::HoldUntilDecided { restored_at, lookup_max_age },
-            (Some(_), true) if !frees => QuarantineRule::ExemptUnlessHeld { epoch, lookup_max_age },
-            (Some(_), _) => QuarantineRule::Exempt { epoch },
+        match ended {
+            None => QuarantineRule::HoldUntilDecided { restored_at, lookup_max_age },
+            Some(_) if frees => QuarantineRule::Exempt { epoch },
+            Some(_) => QuarantineRule::ExemptUnlessHeld { epoch, lookup_max_age },
         }
     })
 }

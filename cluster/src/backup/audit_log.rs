@@ -8,7 +8,6 @@ use super::{BackupError, of, unusable};
 use crate::client::Client;
 use crate::clock;
 use crate::codec;
-use crate::features::METADATA_ANNEX;
 use crate::meta::AuditId;
 use crate::raft::ShardState;
 use crate::router::shard_commands::persist;
@@ -25,7 +24,7 @@ pub(super) async fn take(
     backup: &Backup,
 ) -> Result<Option<ShardEntry>, BackupError> {
     let (mut file, mut after) = (None, None);
-    while client.feature_version() >= METADATA_ANNEX {
+    loop {
         let read = |until| client.records_after(ShardId::META, after.clone(), 0, 1 << 20, until);
         let page = persist(soon(), read).await.map_err(of(ShardId::META))?;
         let Some((last, _)) = page.entries.last() else { break };

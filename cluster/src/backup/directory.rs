@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::coverage::Coverage;
 use super::manifest::{FILE, Manifest, ShardEntry, create, sync};
 use super::{BackupError, ObjectStore, Progress, failed, unusable};
-use crate::codec::{self, Encoding, Enveloped};
+use crate::codec::{self, Enveloped};
 use crate::meta::{PolicyDocument, PolicyTerms, ShardSet};
 use crate::raft::ShardState;
 use crate::storage::identity::LOST_AND_FOUND;
@@ -224,14 +224,7 @@ impl Backup {
         let path = self.dir.join(format!("{PREFIX}{shard}.part"));
         let file = create(&path)?;
         let file = BufWriter::new(file);
-        Ok(ShardFile {
-            path,
-            file,
-            digest: Context::new(&SHA256),
-            records: 0,
-            bytes: 0,
-            has_envelopes: false,
-        })
+        Ok(ShardFile { path, file, digest: Context::new(&SHA256), records: 0, bytes: 0 })
     }
 
     /// Durably copies a shard's file from another backup, and verifies the copy.
@@ -296,7 +289,6 @@ pub(super) struct ShardFile {
     digest: Context,
     records: u64,
     bytes: u64,
-    has_envelopes: bool,
 }
 
 impl ShardFile {
@@ -309,7 +301,6 @@ impl ShardFile {
         self.append(&(chunk.len() as u32).to_le_bytes())?;
         self.append(chunk)?;
         self.records += records.len() as u64;
-        self.has_envelopes |= records.iter().any(|(_, it)| Encoding::of(it) != Encoding::Legacy);
         Ok(())
     }
 
@@ -338,7 +329,7 @@ impl ShardFile {
 
     /// Syncs the file and renames it to its final name.
     pub(super) fn finish(self, state: ShardState) -> Result<ShardEntry, BackupError> {
-        let Self { path, file, digest, records, bytes, has_envelopes } = self;
+        let Self { path, file, digest, records, bytes } = self;
         let file = file.into_inner().map_err(io::IntoInnerError::into_error);
         file.and_then(|file| file.sync_all()).map_err(failed("write", &path))?;
         let sha256 = finished(digest);
@@ -354,7 +345,7 @@ impl ShardFile {
             bytes,
             sha256,
             extension: Default::default(),
-            has_envelopes,
+            has_envelopes: false,
         })
     }
 }

@@ -1,6 +1,6 @@
 //! The backup manifest: a sealed [`Manifest`] that is replaced atomically.
 
-pub(crate) mod legacy;
+pub(crate) mod untagged;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -58,7 +58,7 @@ pub(crate) struct Manifest {
     pub(super) databases: SeenDatabases,
 }
 
-/// What a backup holds of the [metadata's annex](crate::features::METADATA_ANNEX).
+/// What a backup holds of the metadata's annex.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ManifestAnnex {
     pub(super) sealed: SealedConstants,
@@ -75,8 +75,7 @@ pub(super) struct ShardEntry {
     pub(super) bytes: u64,
     pub(super) sha256: [u8; 32],
     pub(super) extension: ShardExtension,
-    /// Whether a record is in the format of feature version 8. The manifest then is too, so an
-    /// earlier release refuses the backup before it has begun to restore it.
+    /// Unused, but stored manifests have this section.
     pub(super) has_envelopes: bool,
 }
 
@@ -119,16 +118,14 @@ impl Manifest {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, SealedError> {
         match bytes.get(MAGIC.len()) {
             Some(&codec::ENVELOPE) => unseal(MAGIC, codec::ENVELOPE, bytes),
-            _ => legacy::decode(bytes),
+            _ => untagged::decode(bytes),
         }
     }
 
     /// Uses an old format if one holds the manifest, so that the earlier release can restore a
     /// backup that was taken during an upgrade.
     pub(super) fn encode(&self) -> Vec<u8> {
-        let old = legacy::encode(self);
-        let is_whole = legacy::decode(&old).is_ok_and(|it| it == *self);
-        if is_whole { old } else { seal(MAGIC, codec::ENVELOPE, self) }
+        seal(MAGIC, codec::ENVELOPE, self)
     }
 
     /// Drops the empty entries that earlier releases of `recover` wrote for shards that the node

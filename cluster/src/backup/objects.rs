@@ -39,7 +39,9 @@ pub use self::continuous::run_continuously;
 pub use self::download::{download, download_with_progress};
 pub(super) use self::download::{has_writer, note_restore};
 #[cfg(feature = "testing")]
-pub(crate) use self::index::LegacyIndex;
+pub(crate) use self::index::UntaggedIndex;
+#[cfg(feature = "testing")]
+pub use self::index::index_without_proofs;
 #[cfg(feature = "testing")]
 pub(crate) use self::journal::JournalObject;
 pub use self::location::holds_backup;

@@ -1,7 +1,7 @@
 //! Tells which cluster a backup belongs to, so that shards of two clusters are never mixed.
 //!
 //! A name is not enough, because a cluster that is created again usually keeps it. Every cluster
-//! draws a random ID when it is formed. Backups of releases up to 0.2.0 do not record it, so they
+//! draws a random ID when it is formed. The oldest backups do not record it, so they
 //! are matched by their contents.
 
 use std::collections::HashSet;
@@ -54,7 +54,7 @@ pub(super) fn restored_from(metadata: &Meta) -> Option<Timestamp> {
 }
 
 impl Backup {
-    /// The ID of the cluster that was backed up, in hex. Releases up to 0.2.0 did not record it.
+    /// The ID of the cluster that was backed up, in hex. The oldest backups lack it.
     pub fn cluster_id(&self) -> Option<String> {
         self.manifest.origin.map(Origin::hex)
     }

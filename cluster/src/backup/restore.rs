@@ -15,7 +15,6 @@ use crate::client::Client;
 use crate::clock;
 use crate::control::backup_pages::PageRequest;
 use crate::error::SubmitError;
-use crate::features::{ENVELOPES, METADATA_ANNEX};
 use crate::meta::databases::DatabaseChange;
 use crate::meta::{Change, Hold, HoldChange, MetaCommand, StoredConstant};
 use crate::raft::ShardState;
@@ -61,7 +60,6 @@ pub async fn begin_drill<'a>(
     client: &'a Client,
     backup: &'a mut Backup,
 ) -> Result<Restoration<'a>, BackupError> {
-    Restoration::new(client, backup, 0).require_feature(ENVELOPES).await?;
     begin(client, backup, true).await
 }
 
@@ -218,7 +216,6 @@ impl<'a> Restoration<'a> {
             return Ok(());
         }
 
-        self.require_feature(crate::features::RELEASE_0_6).await?;
         let command = MetaCommand::Databases(DatabaseChange::Restored(databases));
         let stored = persist(soon(), |until| self.client.extend(0, command.clone(), until)).await;
         let stored = stored.and_then(|outcome| outcome.map_err(|_| SubmitError::Lost));
@@ -231,7 +228,6 @@ impl<'a> Restoration<'a> {
         if *annex == Default::default() {
             return Ok(());
         }
-        self.require_feature(METADATA_ANNEX).await?;
         for (name, sealed) in annex.sealed.iter().filter(|it| !self.abandoned.contains(it.0)) {
             let store = |until| async move {
                 let version = self.client.meta().borrow().version;

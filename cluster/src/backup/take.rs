@@ -10,7 +10,6 @@ use crate::client::Client;
 use crate::clock;
 use crate::control::backup_pages::{Page, PageRequest};
 use crate::error::SubmitError;
-use crate::features::BACKUP_ORIGIN;
 use crate::raft::ShardState;
 use crate::storage::records::{Chunk, Cursor};
 use crate::types::ShardId;
@@ -38,17 +37,17 @@ pub async fn take(
     let naming = policy.as_ref().map(|policy| policy.naming);
     let origin = origin(client).await?;
     let mut before = backup.manifest.clone();
-    let (ours, theirs) = (origin.map(|it| it.cluster), before.origin.map(|it| it.cluster));
-    if ours.is_none() || ours != theirs {
+    let is_ours = before.origin.is_some_and(|theirs| theirs.cluster == origin.cluster);
+    if !is_ours {
         check_replaceable(client, backup).await?;
     }
     if let Some(reason) = client.hold_reason() {
         return Err(super::unusable(&backup.dir, format!("nothing was written: {reason}")));
     }
-    if ours != theirs {
+    if !is_ours {
         before.shards.clear();
     }
-    let mut manifest = Manifest { policy, namings, origin, ..before.clone() };
+    let mut manifest = Manifest { policy, namings, origin: Some(origin), ..before.clone() };
     manifest.shards.clear();
     let mut progress = Progress::default();
     for shard in client.shards() {
@@ -83,13 +82,9 @@ pub async fn take(
     Ok(progress)
 }
 
-/// `None` during an upgrade, so that the previous release can still restore the backup.
-async fn origin(client: &Client) -> Result<Option<Origin>, BackupError> {
-    if client.feature_version() < BACKUP_ORIGIN {
-        return Ok(None);
-    }
+async fn origin(client: &Client) -> Result<Origin, BackupError> {
     let id = with_retries(|| client.control().backup.cluster_id(soon())).await;
-    Ok(Some(Origin::new(id.map_err(of(client.any_shard()))?, &client.meta().borrow())))
+    Ok(Origin::new(id.map_err(of(client.any_shard()))?, &client.meta().borrow()))
 }
 
 /// Protects a backup that does not carry this cluster's ID: it may be all that is left of a lost

@@ -234,17 +234,3 @@ fn record_copied_by_a_restore_does_not_identify_a_cluster() {
     target.manifest.shards.get_mut(&0).unwrap().state.position.epoch = 1;
     assert!(Fill::plan(&mut target, &source).is_err());
 }
-
-#[test]
-fn manifest_is_an_envelope_only_once_a_record_is() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut backup = Backup::create(folder.path(), "payments", 1).unwrap();
-    let version = |backup: &Backup| backup.manifest.encode()[8];
-    assert_eq!(version(&backup), codec::BACKUP);
-    keep(&mut backup, 0, 3);
-    assert_eq!(version(&backup), codec::ENVELOPE);
-    assert_eq!(
-        super::manifest::Manifest::decode(&backup.manifest.encode()).unwrap(),
-        backup.manifest
-    );
-}

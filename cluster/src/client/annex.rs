@@ -1,5 +1,4 @@
-//! Client operations on the audit log, sealed constants and partly ended quarantines. They require
-//! [`METADATA_ANNEX`].
+//! Client operations on the audit log, sealed constants and partly ended quarantines.
 
 use std::time::Instant;
 
@@ -9,7 +8,6 @@ use super::Client;
 use crate::codec;
 use crate::control::queries::{Answer, Query};
 use crate::error::SubmitError;
-use crate::features::{METADATA_ANNEX, RELEASE_0_12};
 use crate::meta::{
     AnnexChange, AuditId, ChangeOutcome, EndedScope, MetaCommand, Refusal, StoredConstant,
 };
@@ -105,11 +103,7 @@ impl Client {
         scope: EndedScope,
         deadline: Instant,
     ) -> Result<Result<u64, Refusal>, SubmitError> {
-        let outcome = if self.feature_version() >= RELEASE_0_12 {
-            self.extend(0, MetaCommand::EndScope(scope), deadline).await?
-        } else {
-            self.change_annex(0, AnnexChange::EndScope(scope), deadline).await?
-        };
+        let outcome = self.extend(0, MetaCommand::EndScope(scope), deadline).await?;
         if let Ok(version) = outcome {
             self.await_version(version, deadline).await?;
         }
@@ -134,10 +128,6 @@ impl Client {
         change: AnnexChange,
         deadline: Instant,
     ) -> Result<ChangeOutcome, SubmitError> {
-        let service = &self.inner.control.metadata;
-        if !service.await_feature(METADATA_ANNEX, deadline).await {
-            return Ok(Err(Refusal::State));
-        }
-        service.propose(base, MetaCommand::Annex(change), deadline).await
+        self.extend(base, MetaCommand::Annex(change), deadline).await
     }
 }

@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use super::Client;
 use crate::error::SubmitError;
-use crate::features::METADATA_EXTENSION;
 use crate::meta::{
     Change, ChangeOutcome, Constants, MemberAddress, MetaCommand, MetaState, Refusal,
 };
@@ -21,8 +20,7 @@ impl Client {
     /// move, processes prefer it to the address in their configuration.
     ///
     /// # Errors
-    /// As [`Client::change`]. Moves and host names get [`Refusal::State`] until
-    /// [`METADATA_EXTENSION`] is active.
+    /// As [`Client::change`].
     pub async fn change_with_address(
         &self,
         base: u64,
@@ -45,7 +43,7 @@ impl Client {
     }
 
     /// Returns a [constant](Client::constant), after setting it to `value` if it has none. Returns
-    /// `None` until the cluster is formed and [`METADATA_EXTENSION`] is active, and for a constant
+    /// `None` until the cluster is formed, and for a constant
     /// that is [sealed](Client::stored_constant).
     ///
     /// # Errors
@@ -79,18 +77,14 @@ impl Client {
         Ok(self.inner.router.meta_state())
     }
 
-    /// Proposes a command that requires [`METADATA_EXTENSION`].
+    /// Proposes a command to the meta group.
     pub(crate) async fn extend(
         &self,
         base: u64,
         command: MetaCommand,
         deadline: Instant,
     ) -> Result<ChangeOutcome, SubmitError> {
-        let service = &self.inner.control.metadata;
-        if !service.await_feature(METADATA_EXTENSION, deadline).await {
-            return Ok(Err(Refusal::State));
-        }
-        service.propose(base, command, deadline).await
+        self.inner.control.metadata.propose(base, command, deadline).await
     }
 
     pub(crate) async fn await_version(

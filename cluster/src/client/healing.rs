@@ -20,8 +20,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::change`]; the call is safe to repeat. Gets [`Refusal::Node`] for an unknown
-    /// node, [`Refusal::Placement`] if all replicas of a shard would be drained, and
-    /// [`Refusal::State`] until [`HEALING`](crate::features::HEALING) is active.
+    /// node, and [`Refusal::Placement`] if all replicas of a shard would be drained.
     pub async fn set_drained(
         &self,
         node: NodeId,
@@ -35,8 +34,7 @@ impl Client {
     /// Sets how long a node must be unreachable before its replicas are rebuilt elsewhere.
     ///
     /// # Errors
-    /// As [`Client::change`]; the call is safe to repeat. Gets [`Refusal::State`] until
-    /// [`HEALING`](crate::features::HEALING) is active.
+    /// As [`Client::change`]; the call is safe to repeat.
     pub async fn set_dead_after(
         &self,
         delay: Duration,

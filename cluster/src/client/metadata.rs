@@ -1,6 +1,5 @@
 //! Client operations that read and change the cluster metadata.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
@@ -62,17 +61,5 @@ impl Client {
         deadline: Instant,
     ) -> Result<ShardPosition, SubmitError> {
         self.inner.router.order(shard, order, deadline).await
-    }
-
-    /// Scans a shard on its leader for the tenants and operations that have live records.
-    ///
-    /// # Errors
-    /// See [`SubmitError`]; any may be retried. `Overloaded` if the list is too large.
-    pub async fn operations(
-        &self,
-        shard: ShardId,
-        deadline: Instant,
-    ) -> Result<BTreeSet<(String, String)>, SubmitError> {
-        self.inner.control.metadata.operations(shard, deadline).await
     }
 }

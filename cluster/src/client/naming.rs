@@ -13,8 +13,7 @@ use crate::meta::{Change, FormerNamings, Meta, PolicyDocument, Refusal};
 use crate::types::ShardId;
 
 impl Client {
-    /// A client that submits claims, imports and expiries with `qualifier`. It requires
-    /// [`FORMER_NAMINGS`](crate::features::FORMER_NAMINGS).
+    /// A client that submits claims, imports and expiries with `qualifier`.
     #[must_use]
     pub fn qualified(&self, qualifier: Qualifier) -> Self {
         Self { inner: self.inner.clone(), qualifier: Some(qualifier) }
@@ -30,8 +29,7 @@ impl Client {
     /// if they or the policy have changed since version `base`.
     ///
     /// # Errors
-    /// As [`Client::change`]. [`Refusal::State`] until
-    /// [`FORMER_NAMINGS`](crate::features::FORMER_NAMINGS) is active.
+    /// As [`Client::change`].
     pub async fn change_namings(
         &self,
         base: u64,

@@ -3,7 +3,6 @@
 use protocol::RecordName;
 
 use super::Client;
-use crate::features::RELEASE_0_7;
 use crate::links::{Bottleneck, Costs, LeaderReason, NetworkStatus};
 use crate::types::ShardId;
 
@@ -11,9 +10,6 @@ impl Client {
     /// The round trips between the nodes, and why each leader is where it is. Reads only memory.
     pub fn network(&self) -> NetworkStatus {
         let router = self.router();
-        if self.feature_version() < RELEASE_0_7 {
-            return NetworkStatus::default();
-        }
 
         let (matrix, metadata) = (router.matrix(), router.meta_state());
         let reason = |id: ShardId| {

@@ -40,8 +40,7 @@ impl Client {
         self.search_all(&Query::WithoutTerms { after }, deadline).await
     }
 
-    /// A step of a scan for the records that first stored one of `statuses`. Requires
-    /// [`RELEASE_0_6`](crate::features::RELEASE_0_6).
+    /// A step of a scan for the records that first stored one of `statuses`.
     pub async fn with_statuses(
         &self,
         statuses: RangeInclusive<u16>,
@@ -94,8 +93,7 @@ impl Client {
         self.shards().filter(|shard| router.leader(*shard) == Some(router.own())).collect()
     }
 
-    /// Up to `limit` of each shard's newest records, of `tenants` or of all. Requires
-    /// [`ENVELOPES`](crate::features::ENVELOPES).
+    /// Up to `limit` of each shard's newest records, of `tenants` or of all.
     pub async fn recent(
         &self,
         tenants: Option<BTreeSet<String>>,
@@ -106,7 +104,7 @@ impl Client {
     }
 
     /// A page of the stored requests in `shard` that a gateway in `region` should resend, reduced
-    /// to their schedules. Requires [`RELEASE_0_5`](crate::features::RELEASE_0_5).
+    /// to their schedules.
     pub async fn scheduled(
         &self,
         shard: ShardId,

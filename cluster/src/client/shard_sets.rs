@@ -220,9 +220,6 @@ impl Client {
         deadline: Instant,
     ) -> Result<ChangeOutcome, SubmitError> {
         let service = &self.inner.control.metadata;
-        if !service.await_feature(crate::features::SHARD_SETS, deadline).await {
-            return Ok(Err(Refusal::State));
-        }
         let command = MetaCommand::Layout(LayoutProposal { change, namings: None });
         service.propose(base, command, deadline).await
     }

@@ -19,8 +19,7 @@ impl Client {
     /// is not a member yet, with its address; both then take effect together.
     ///
     /// # Errors
-    /// As [`Client::change`]. Gets [`Refusal::State`] until
-    /// [`SHARD_SETS`](crate::features::SHARD_SETS) is active.
+    /// As [`Client::change`].
     pub async fn set_zone(
         &self,
         base: u64,

@@ -226,14 +226,8 @@ impl Timeline {
     }
 
     /// Begins the era `id` if one is due. `wall` is the median wall time, if this node's wall clock
-    /// agrees with it. The first era begins only if all members `support` eras.
-    pub(super) fn review(
-        &mut self,
-        now: ClockSample,
-        wall: Option<Timestamp>,
-        support: bool,
-        id: u64,
-    ) {
+    /// agrees with it.
+    pub(super) fn review(&mut self, now: ClockSample, wall: Option<Timestamp>, id: u64) {
         let own = self.report(now);
         let has_majority = self.fresh(now).count() + 1 >= self.offsets.majority();
         if own.phase != Phase::Running {
@@ -241,7 +235,7 @@ impl Timeline {
             let saved = known.filter(|report| report.phase == Phase::Restarted);
             let saved = saved.max_by_key(|report| (report.era, report.time));
             let may_begin = has_majority || self.may_resume_in_minority(now);
-            let last = saved.or(support.then_some(own)).filter(|_| may_begin);
+            let last = may_begin.then(|| saved.unwrap_or(own));
             if let (Some(last), Some(wall)) = (last, wall) {
                 self.begin(last, if last.may_follow(wall) { wall } else { last.time }, id, now);
                 if !has_majority {

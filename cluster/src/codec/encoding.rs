@@ -1,15 +1,14 @@
-//! Chooses between the envelope of feature version 8, the formats before it and the compact ones.
+//! Chooses between envelopes, their compact forms and the untagged formats.
 
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{COMPACT, CodecError, ENVELOPE};
-use crate::features::{ENVELOPES, RELEASE_0_8};
 
-/// The formats that the readers of a value are known to support.
+/// A family of formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
-    /// Those of feature versions 5 to 7.
-    Legacy,
+    /// The [untagged](crate::untagged) formats.
+    Untagged,
     /// [Envelopes](protocol::envelope).
     Envelope,
     /// Envelopes, or the [`CompactForm`] of a value that has one.
@@ -17,55 +16,60 @@ pub(crate) enum Encoding {
 }
 
 impl Encoding {
-    /// The encoding for a cluster with this feature version.
-    pub(crate) fn at(version: u16) -> Self {
-        match version {
-            RELEASE_0_8.. => Self::Compact,
-            ENVELOPES..RELEASE_0_8 => Self::Envelope,
-            _ => Self::Legacy,
-        }
-    }
-
     /// The encoding in which `bytes` were written.
     pub(crate) fn of(bytes: &[u8]) -> Self {
         match super::version_of(bytes) {
             Some(COMPACT) => Self::Compact,
             Some(ENVELOPE) => Self::Envelope,
-            _ => Self::Legacy,
+            _ => Self::Untagged,
         }
     }
 }
 
-/// The shorter format of a type from feature version 12.
+/// The shorter format of a common type.
 pub(crate) struct CompactForm<T> {
     /// Appends a value, or appends nothing and returns `None` if the format cannot hold it.
     pub(crate) encode: fn(&T, &mut Vec<u8>) -> Option<()>,
     pub(crate) decode: fn(&[u8]) -> Result<T, CodecError>,
 }
 
-/// A value that consists of envelopes, and had another format before feature version 8. The module
-/// `legacy` has all implementations.
+/// A value that consists of envelopes. The implementations are in [`untagged`](crate::untagged) for
+/// stored values, and in [`messages`](super::messages) for the others.
 pub(crate) trait Enveloped: Serialize + DeserializeOwned {
     const COMPACT: Option<CompactForm<Self>> = None;
 
-    /// Writes the old format, or returns `None` if that cannot hold the whole value.
-    fn encode_legacy(&self) -> Option<Vec<u8>>;
+    /// Writes the untagged format, or returns `None` if there is none that holds the whole value.
+    fn encode_untagged(&self) -> Option<Vec<u8>> {
+        None
+    }
 
-    /// Reads any old format.
-    fn decode_legacy(bytes: &[u8]) -> Result<Self, CodecError>;
+    /// Reads any untagged format.
+    fn decode_untagged(bytes: &[u8]) -> Result<Self, CodecError> {
+        let found = super::version_of(bytes).ok_or(CodecError::Truncated)?;
+        Err(CodecError::Version { expected: ENVELOPE, found })
+    }
 
-    /// Encodes the value. If the old format cannot hold it, its sender has seen feature version 8
-    /// become active, so every member reads envelopes even if this process does not know that yet.
-    fn encode(&self, encoding: Encoding) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(super::TYPICAL_BYTES);
-        self.encode_into(&mut bytes, encoding);
-        bytes
+    /// Encodes the value in its shortest form.
+    fn encode(&self) -> Vec<u8> {
+        self.encode_as(Encoding::Compact)
     }
 
     /// Appends the result of [`Enveloped::encode`] to `bytes`.
-    fn encode_into(&self, bytes: &mut Vec<u8>, encoding: Encoding) {
+    fn encode_into(&self, bytes: &mut Vec<u8>) {
+        self.encode_as_into(Encoding::Compact, bytes);
+    }
+
+    /// Encodes the value in `encoding`, or as an envelope if that cannot hold it.
+    fn encode_as(&self, encoding: Encoding) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(super::TYPICAL_BYTES);
+        self.encode_as_into(encoding, &mut bytes);
+        bytes
+    }
+
+    /// Appends the result of [`Enveloped::encode_as`] to `bytes`.
+    fn encode_as_into(&self, encoding: Encoding, bytes: &mut Vec<u8>) {
         let written = match encoding {
-            Encoding::Legacy => self.encode_legacy().map(|legacy| bytes.extend(legacy)),
+            Encoding::Untagged => self.encode_untagged().map(|untagged| bytes.extend(untagged)),
             Encoding::Envelope => None,
             Encoding::Compact => Self::COMPACT.and_then(|form| (form.encode)(self, bytes)),
         };
@@ -74,12 +78,12 @@ pub(crate) trait Enveloped: Serialize + DeserializeOwned {
         }
     }
 
-    /// Decodes the format of any release.
+    /// Decodes any of the value's formats.
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         match Encoding::of(bytes) {
             Encoding::Compact if let Some(form) = Self::COMPACT => (form.decode)(bytes),
             Encoding::Compact | Encoding::Envelope => super::decode(ENVELOPE, bytes),
-            Encoding::Legacy => Self::decode_legacy(bytes),
+            Encoding::Untagged => Self::decode_untagged(bytes),
         }
     }
 }

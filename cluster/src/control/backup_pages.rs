@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use crate::clock;
 use crate::codec::{self, Enveloped};
 use crate::error::SubmitError;
-use crate::features::RELEASE_0_8;
 use crate::raft::{LogPosition, ShardState};
 use crate::router::timing::time_left;
 use crate::router::{RemoteLeader, Router};
@@ -174,7 +173,7 @@ impl BackupPages {
         }
     }
 
-    /// The ID of the cluster. Requires [`BACKUP_ORIGIN`](crate::features::BACKUP_ORIGIN).
+    /// The ID of the cluster.
     ///
     /// # Errors
     /// See [`SubmitError`]; any may be retried.
@@ -185,7 +184,7 @@ impl BackupPages {
         // Every member knows it, and a shard's leader is a member that is running.
         let shard = self.router.shard_ids().last().unwrap_or(ShardId(0));
         let fetch = |until| async move {
-            let remote = self.route(shard)?.ok_or(SubmitError::NoLeader)?;
+            let remote = self.router.route(shard)?.ok_or(SubmitError::NoLeader)?;
             let timeout = time_left(until)?;
             let call = remote.call::<_, { codec::EMPTY_REQUEST }>(Opcode::ClusterId, &(), timeout);
             let response = self.router.note_response(&remote, call.await)?;
@@ -225,20 +224,11 @@ impl BackupPages {
         request: &PageRequest,
         until: Instant,
     ) -> Result<(NodeId, Page), SubmitError> {
-        let Some(remote) = self.route(id)? else {
+        let Some(remote) = self.router.route(id)? else {
             return Ok((self.router.own(), self.page_here(id, request.clone()).await?));
         };
         let page = self.router.note_response(&remote, remote.page(request, until).await)?;
         Ok((if remote.is_relay { BEHIND_RELAY } else { remote.node }, page))
-    }
-
-    /// Like [`Router::route`], but direct while a relay may be too old to pass backups on.
-    fn route(&self, id: ShardId) -> Result<Option<RemoteLeader<'_>>, SubmitError> {
-        if self.router.features.active() >= RELEASE_0_8 {
-            return self.router.route(id);
-        }
-        let leader = self.router.require_leader(id)?;
-        Ok((leader != self.router.own()).then(|| self.router.remote_leader(leader, id)))
     }
 
     /// Fetches a page from `node`. All pages of a view must come from the same node.

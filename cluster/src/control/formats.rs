@@ -4,38 +4,23 @@ use protocol::machine::ShardExtension;
 
 use super::backup_pages::{Page, PageRequest, PageResult};
 use super::census::{CensusResult, ForwardCensus};
-use super::metadata::{ChangeResult, OperationsResult};
-use super::queries::{Answer, Query};
+use super::metadata::ChangeResult;
+use super::queries::Query;
 use super::wipes::{Receipt, Wipe};
 use crate::codec;
-use crate::meta::{AnnexChange, Change, LayoutProposal, NamingsChange};
 use crate::raft::recent::RecentQuery;
 use crate::testing::formats::Format;
-use crate::testing::formats::old::Response;
-use crate::testing::formats::old::metadata::{OldCommand, OldForward};
 
 pub(crate) fn formats() -> Vec<Format> {
     vec![
-        Format::of::<OldForward<Change>, { codec::FORWARD_CHANGE }>("change on its way"),
         Format::of::<ChangeResult, { codec::CHANGE_RESPONSE }>("answer to a change"),
-        Format::of::<OperationsResult, { codec::OPERATIONS_RESPONSE }>("operations with records"),
         Format::of::<PageRequest, { codec::PAGE_REQUEST }>("page that is wanted"),
         Format::of::<PageResult, { codec::PAGE }>("page of a shard"),
-        Format::of::<OldForward<OldCommand>, { codec::FORWARD_META_COMMAND }>(
-            "forwarded meta command",
-        ),
         Format::of::<(Page, ShardExtension), { codec::EXTENDED_PAGE }>("extended page"),
-        Format::of::<OldForward<NamingsChange>, { codec::FORWARD_NAMINGS }>("forwarded namings"),
-        Format::of::<OldForward<LayoutProposal>, { codec::FORWARD_LAYOUT }>("forwarded layout"),
         Format::of::<ForwardCensus, { codec::CENSUS }>("census request"),
         Format::of::<CensusResult, { codec::CENSUS_PAGE }>("census page"),
-        Format::of::<OldForward<AnnexChange>, { codec::FORWARD_ANNEX }>("forwarded annex change"),
         Format::of::<(OldQuery<Unreleased>, u64), { codec::QUERY }>("query"),
         Format::of::<(OldQuery<RecentQuery>, u64), { codec::QUERY }>("query of feature version 8"),
-        Format::of::<
-            Response<Answer<crate::testing::formats::old::replies::SearchPage, Unreleased>>,
-            { codec::ANSWER },
-        >("query answer"),
         Format::of::<Receipt, { codec::WIPE_RECEIPT }>("receipt of a wipe"),
         Format::of::<Wipe, { codec::WIPED }>("last wipe"),
     ]

@@ -1,6 +1,5 @@
-//! Changes the cluster metadata, and finds the records that a change affects.
+//! Changes the cluster metadata.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -9,10 +8,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::scan_limiter::ScanLimiter;
 use crate::clock;
-use crate::codec::{self, Encoding, Enveloped};
+use crate::codec::{self, Enveloped};
 use crate::error::SubmitError;
+use crate::features::OLDEST;
 use crate::meta::{self, Change, INLINE_POLICY_BYTES_MAX, MetaCommand, Proposal};
 use crate::router::timing::{deadline_after, time_left};
 use crate::router::{RemoteLeader, Router};
@@ -34,26 +33,16 @@ pub(crate) struct ForwardChange {
 
 pub(super) type ChangeResult = Result<meta::ChangeOutcome, SubmitError>;
 
-/// Tenants and operations that have live records.
-pub(crate) type Operations = BTreeSet<(String, String)>;
-
-/// The largest list of one shard: about ten operations for each of 50,000 tenants. Every unlisted
-/// path counts as an operation.
-const OPERATIONS_BYTES_MAX: usize = 20 << 20;
-
-pub(super) type OperationsResult = Result<Operations, SubmitError>;
-
 /// Changes the cluster metadata through the leader of the meta group.
 pub(crate) struct MetadataService {
     pub(super) router: Arc<Router>,
-    scans: ScanLimiter,
     /// When a rename's coordinator last sent a heartbeat to this node.
     driven: Mutex<Option<Instant>>,
 }
 
 impl MetadataService {
-    pub(super) fn new(router: Arc<Router>, scans: ScanLimiter) -> Self {
-        Self { router, scans, driven: Mutex::default() }
+    pub(super) fn new(router: Arc<Router>) -> Self {
+        Self { router, driven: Mutex::default() }
     }
 
     /// Submits a change to the meta group's leader, and retries definite errors.
@@ -81,21 +70,24 @@ impl MetadataService {
     }
 
     async fn try_change(&self, base: u64, change: MetaCommand, until: Instant) -> ChangeResult {
-        let forward = || ForwardChange { base, change: change.clone(), timeout_ms: 0 };
-        self.router.features.active.check(&change, || forward().encode_legacy().is_some())?;
+        if !opens_window(&change) {
+            self.router.features.active.check(&change)?;
+        }
         let Some(remote) = self.router.route(ShardId::META)? else {
             return self.change_here(base, change, until).await;
         };
-        let encoding = self.router.features.encoding();
-        self.router.note_response(&remote, remote.change(base, change, encoding, until).await)
+        self.router.note_response(&remote, remote.change(base, change, until).await)
     }
 
     async fn change_here(&self, base: u64, change: MetaCommand, until: Instant) -> ChangeResult {
+        if !opens_window(&change) {
+            self.router.features.active.require_window()?;
+        }
         let group = self.router.replica(ShardId::META).filter(|group| group.takes_proposals());
         let group = group.ok_or(SubmitError::NoLeader)?;
         let entry = Proposal { at: self.router.guard().time(), base, command: change };
         let (done, changed) = oneshot::channel();
-        let body = Bytes::from(entry.encode(self.router.features.encoding()));
+        let body = Bytes::from(entry.encode());
         // The caller may have stopped waiting.
         let response = |changed| drop(done.send(changed));
         group.propose_change(body, response).await.map_err(|_| SubmitError::Lost)?;
@@ -154,37 +146,11 @@ impl MetadataService {
     pub(crate) fn last_driven(&self) -> Option<Instant> {
         *self.driven.lock().expect("nothing panics while it holds it")
     }
+}
 
-    /// Scans a shard on its leader for the tenants and operations that have live records.
-    ///
-    /// # Errors
-    /// See [`SubmitError`]; any may be retried. `Overloaded` if the list is too large.
-    pub(crate) async fn operations(&self, id: ShardId, until: Instant) -> OperationsResult {
-        self.router.retry(id, until, |until| self.try_operations(id, until)).await
-    }
-
-    async fn try_operations(&self, id: ShardId, until: Instant) -> OperationsResult {
-        let Some(remote) = self.router.route(id)? else { return self.operations_here(id).await };
-        self.router.note_response(&remote, remote.operations(until).await)
-    }
-
-    async fn operations_here(&self, id: ShardId) -> OperationsResult {
-        let shard = self.router.shard(id).filter(|shard| !shard.replica().is_fenced());
-        let shard = shard.ok_or(SubmitError::NoLeader)?;
-        let leader = shard.replica().applies_announced().await?;
-        let permit = self.scans.acquire().await?;
-        let now = self.router.guard().stamp().map_err(|_| SubmitError::ClockNotTrusted)?;
-        let found = leader.operations(now, OPERATIONS_BYTES_MAX, permit).await;
-        found.map_err(|_| SubmitError::Stopping)?.ok_or(SubmitError::Overloaded)
-    }
-
-    /// Serves a request forwarded by another process.
-    pub(crate) fn serve_operations(self: Arc<Self>, id: ShardId, reply: Reply) {
-        task::spawn(async move {
-            let found = self.operations_here(id).await;
-            reply.send(codec::encode(codec::OPERATIONS_RESPONSE, &found).into());
-        });
-    }
+/// Whether `change` may be proposed before [`OLDEST`] is active.
+fn opens_window(change: &MetaCommand) -> bool {
+    matches!(change, MetaCommand::Activate(OLDEST..))
 }
 
 impl RemoteLeader<'_> {
@@ -193,23 +159,13 @@ impl RemoteLeader<'_> {
         &self,
         base: u64,
         change: MetaCommand,
-        encoding: Encoding,
         until: Instant,
     ) -> ChangeResult {
         let timeout = time_left(until)?;
         let timeout_ms = timeout.as_millis() as u64;
-        let body = ForwardChange { base, change, timeout_ms }.encode(encoding);
+        let body = ForwardChange { base, change, timeout_ms }.encode();
         let reply = self.send(Opcode::ChangeMetadata, body.into(), timeout).await?;
         codec::decode::<ChangeResult>(codec::CHANGE_RESPONSE, &reply)
-            .map_err(|_| SubmitError::Lost)?
-    }
-
-    /// Which operations have live records in the shard.
-    pub(crate) async fn operations(&self, until: Instant) -> OperationsResult {
-        let timeout = time_left(until)?;
-        let reply =
-            self.call::<_, { codec::EMPTY_REQUEST }>(Opcode::ListOperations, &(), timeout).await?;
-        codec::decode::<OperationsResult>(codec::OPERATIONS_RESPONSE, &reply)
             .map_err(|_| SubmitError::Lost)?
     }
 }

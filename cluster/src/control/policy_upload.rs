@@ -8,7 +8,6 @@ use futures_util::{StreamExt, stream};
 use super::metadata::{ChangeResult, MetadataService};
 use crate::clock;
 use crate::error::SubmitError;
-use crate::features::{FORMER_NAMINGS, LARGE_POLICIES};
 use crate::meta::chunks::{CHUNKS_IN_FLIGHT, ChunkId, split, split_bytes};
 use crate::meta::{
     Change, FORMER_NAMINGS_BYTES_MAX, FormerNamings, INLINE_POLICY_BYTES_MAX, LayoutChange,
@@ -47,9 +46,6 @@ impl MetadataService {
         if document.len() > FORMER_NAMINGS_BYTES_MAX {
             return Ok(Err(Refusal::TooLong));
         }
-        if !self.await_feature(FORMER_NAMINGS, until).await {
-            return Ok(Err(Refusal::State));
-        }
         let change = match change {
             Some(change) if change.policy_bytes() > INLINE_POLICY_BYTES_MAX => {
                 match self.stage_policy(base, change, until).await? {
@@ -80,9 +76,7 @@ impl MetadataService {
         mut change: Change,
         until: Instant,
     ) -> Result<Result<(Change, Vec<ChunkId>), Refusal>, SubmitError> {
-        if change.policy_bytes() > POLICY_BYTES_MAX
-            || !self.await_feature(LARGE_POLICIES, until).await
-        {
+        if change.policy_bytes() > POLICY_BYTES_MAX {
             return Ok(Err(Refusal::TooLong));
         }
         let work = move || (change.policy_mut().map(split).unwrap_or_default(), change);

@@ -1,5 +1,4 @@
-//! Read-only requests that a group's leader answers from its applied state. They require
-//! [`LEADER_QUERIES`](crate::features::LEADER_QUERIES).
+//! Read-only requests that a group's leader answers from its applied state.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
@@ -17,7 +16,6 @@ use super::stored::{Regions, StoredQuery};
 use crate::clock;
 use crate::codec::{self, Enveloped};
 use crate::error::SubmitError;
-use crate::features::RELEASE_0_11;
 use crate::raft::recent::RecentQuery;
 use crate::raft::{
     ChangeCursor, ChangePage, EntryDigest, LeaderRead, RecordPage, Replica, SearchPage,
@@ -38,6 +36,7 @@ const STORED_MAX: usize = 500;
 /// The order of the variants is part of the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Query<R = RecentQuery, S = StoredQuery, T = StatusQuery, P = ProvenQuery> {
+    /// Only the previous release sends this, until it learns the feature version.
     Changes(Option<ChangeCursor>),
     /// Refused by a replica that has not applied the index `applied`.
     Records {
@@ -53,13 +52,9 @@ pub(crate) enum Query<R = RecentQuery, S = StoredQuery, T = StatusQuery, P = Pro
         after: Option<RecordName>,
     },
     BackupStatus,
-    /// Requires [`ENVELOPES`](crate::features::ENVELOPES).
     Recent(R),
-    /// Requires [`RELEASE_0_5`](crate::features::RELEASE_0_5).
     Stored(S),
-    /// Requires [`RELEASE_0_6`](crate::features::RELEASE_0_6).
     WithStatuses(T),
-    /// Requires [`RELEASE_0_11`].
     ProvenChanges(P),
 }
 
@@ -85,13 +80,12 @@ protocol::envelope! { struct StatusQuery { statuses, after } }
 
 /// Likewise.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Answer<P = SearchPage, B = BackupAnswer> {
+pub(crate) enum Answer {
     Changes(ChangePage),
     Records(RecordPage),
-    Search(P),
+    Search(SearchPage),
     BackupStatus(Option<BackupStatus>),
-    /// Requires [`RELEASE_0_11`].
-    Backup(B),
+    Backup(BackupAnswer),
 }
 
 /// Likewise.
@@ -150,7 +144,7 @@ impl Queries {
         };
         task::spawn(async move {
             let answer = self.answer(id, query, deadline_after(timeout_ms)).await;
-            reply.send(answer.encode(self.router.features.encoding()).into());
+            reply.send(answer.encode().into());
         });
     }
 
@@ -215,9 +209,7 @@ impl Queries {
 
     fn backup_status(&self) -> Answer {
         match self.backup.lock().expect("no holder panics").clone() {
-            Some(status) if status.is_stopped && self.router.features.active() >= RELEASE_0_11 => {
-                Answer::Backup(BackupAnswer::Stopped(status))
-            }
+            Some(status) if status.is_stopped => Answer::Backup(BackupAnswer::Stopped(status)),
             status => Answer::BackupStatus(status),
         }
     }

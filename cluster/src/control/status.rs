@@ -11,6 +11,7 @@ use crate::clock::{self, ClockFault};
 use crate::config::Peer;
 use crate::control::report::{MemberStatus, NodeStatus, ShardStatus};
 use crate::error::SubmitError;
+use crate::features::OLDEST;
 use crate::meta::{Hold, MemberState};
 use crate::raft::ShardDigest;
 use crate::router::Router;
@@ -144,9 +145,11 @@ impl StatusReporter {
             return Some(format!("the cluster has no policy yet: {cure}"));
         }
         if !has_policy {
-            let mut refusals = self.router.transport().refusals().into_iter();
-            let why = refusals.next().map_or_else(String::new, |it| format!(": {}", it.reason));
+            let why = self.first_refusal();
             return Some(format!("the cluster policy has not been received yet{why}"));
+        }
+        if let Some(reason) = self.version_obstacle() {
+            return Some(reason);
         }
         match self.router.guard().reading().distrust {
             Some(ClockFault::Unconfirmed { responding, needed }) => {
@@ -171,10 +174,27 @@ impl StatusReporter {
         is_looking.then(|| "this node is comparing its keys with its backup".to_owned())
     }
 
+    fn version_obstacle(&self) -> Option<String> {
+        let active = self.router.features.active();
+        (active < OLDEST).then(|| {
+            format!(
+                "the cluster has feature version {active}, and a majority of its nodes must \
+                 activate {OLDEST} before this process serves{}",
+                self.first_refusal()
+            )
+        })
+    }
+
+    /// A colon and the reason of a failed handshake, or nothing.
+    fn first_refusal(&self) -> String {
+        let mut refusals = self.router.transport().refusals().into_iter();
+        refusals.next().map_or_else(String::new, |refusal| format!(": {}", refusal.reason))
+    }
+
     /// The shards in which this process can claim keys. A leader counts only if a quorum confirmed
     /// it recently, so that all processes that reach it agree.
     pub(crate) fn served_shards(&self) -> Vec<ShardId> {
-        if !self.router.guard().trusted() {
+        if !self.router.guard().trusted() || !self.router.features.active.is_in_window() {
             return Vec::new();
         }
         let connected = self.router.transport().connected();

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::ephemeral::EphemeralStorage;
 use crate::codec::{self, CodecError};
-use crate::features::HEALING;
 use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{CallError, Duplicate, Request, Transport, UnverifiedCopy};
 use crate::types::{NodeId, ShardId};
@@ -15,7 +14,7 @@ use crate::types::{NodeId, ShardId};
 /// A report is built from memory, so this covers only the round trip.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// A request names the newest format that its sender reads. Earlier releases ignore that.
+/// A request names the newest format that its sender reads, which the previous release asks for.
 const REQUEST: &[u8] = &[codec::HEALTH_ENVELOPE];
 
 /// A node's view of itself. Faults are phrases that follow the words "node N".
@@ -26,7 +25,7 @@ pub(crate) struct Report {
     /// The nodes that it can send requests to.
     pub(super) connected: Vec<NodeId>,
     pub(super) replicas: Vec<ReplicaReport>,
-    /// Whether its process keeps being paused. Encoded after the rest, from [`HEALING`] on.
+    /// Whether its process keeps being paused. Encoded after the rest.
     #[serde(skip)]
     pub(super) is_slow: bool,
     /// Encoded before the rest, if there is any.
@@ -70,33 +69,30 @@ impl Report {
                 Ok(report) => return report,
                 Err(_) => "sent an unreadable health report",
             },
-            Err(CallError::Refused) => {
-                "does not report its health (it is starting, overloaded or runs an older release)"
-            }
+            Err(CallError::Refused) => "does not report its health (it is starting or overloaded)",
             Err(_) => "is unreachable",
         };
         Self { fault: Some(fault.to_owned()), ..Self::default() }
     }
 
-    /// Encodes the report in a format that the sender of `request` reads.
-    pub(super) fn respond(&self, version: u16, request: &[u8]) -> Vec<u8> {
-        let report = self.encode_with_duplicates(version, request);
-        if self.unverified_copies.is_empty() || request.first() < Some(&codec::HEALTH_ENVELOPE) {
+    /// Encodes the report in the innermost format that holds it.
+    pub(super) fn respond(&self) -> Vec<u8> {
+        let report = self.encode_with_duplicates();
+        if self.unverified_copies.is_empty() {
             return report;
         }
         let envelope = Envelope { report, unverified_copies: self.unverified_copies.clone() };
         codec::encode(codec::HEALTH_ENVELOPE, &envelope)
     }
 
-    fn encode_with_duplicates(&self, version: u16, request: &[u8]) -> Vec<u8> {
-        let report = self.encode(version);
-        let reads_storage = request.first() >= Some(&codec::HEALTH_WITH_STORAGE);
-        let report = match self.ephemeral_storage.filter(|_| reads_storage) {
+    fn encode_with_duplicates(&self) -> Vec<u8> {
+        let report = codec::encode(codec::HEALTH_WITH_PAUSES, &(self, self.is_slow));
+        let report = match self.ephemeral_storage {
             Some(storage) => [vec![codec::HEALTH_WITH_STORAGE, storage as u8], report].concat(),
             None => report,
         };
 
-        if self.duplicates.is_empty() || request.first() < Some(&codec::HEALTH_WITH_DUPLICATES) {
+        if self.duplicates.is_empty() {
             return report;
         }
         codec::encode(codec::HEALTH_WITH_DUPLICATES, &(&self.duplicates, report))
@@ -128,18 +124,7 @@ impl Report {
         Ok(Self { ephemeral_storage, ..Self::decode(report)? })
     }
 
-    /// Encodes the report for a wire version.
-    fn encode(&self, version: u16) -> Vec<u8> {
-        if version < HEALING {
-            return codec::encode(codec::HEALTH, self);
-        }
-        codec::encode(codec::HEALTH_WITH_PAUSES, &(self, self.is_slow))
-    }
-
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        if codec::version_of(bytes) == Some(codec::HEALTH) {
-            return codec::decode(codec::HEALTH, bytes);
-        }
         let (report, is_slow) = codec::decode(codec::HEALTH_WITH_PAUSES, bytes)?;
         Ok(Self { is_slow, ..report })
     }
@@ -159,43 +144,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn storage_is_sent_only_to_a_process_that_requests_it() {
-        let ephemeral_storage = Some(EphemeralStorage::Tmpfs);
-        let report = Report { ephemeral_storage, ..Report::default() };
-        assert_eq!(report.respond(HEALING, &[]), Report::default().encode(HEALING));
-
-        let received = Report::from_response(&report.respond(HEALING, REQUEST)).unwrap();
-        assert_eq!(received.ephemeral_storage, ephemeral_storage);
-    }
-
-    #[test]
-    fn duplicates_are_sent_only_to_a_process_that_requests_them() {
+    fn every_field_survives_the_nested_formats() {
         let duplicate = Duplicate { node: NodeId(2), accepted: "a".into(), rejected: "b".into() };
-        let report = Report { duplicates: vec![duplicate], ..Report::default() };
-        let released = report.respond(HEALING, &[codec::HEALTH_WITH_STORAGE]);
-        assert_eq!(released, Report::default().encode(HEALING));
-
-        let received = Report::from_response(&report.respond(HEALING, REQUEST)).unwrap();
-        assert_eq!(received.duplicates, report.duplicates);
-    }
-
-    #[test]
-    fn unverified_copies_are_sent_only_to_a_process_that_requests_them() {
         let copy = UnverifiedCopy { node: NodeId(2), address: "a".into(), witness: NodeId(1) };
-        let report = Report { unverified_copies: vec![copy], is_slow: true, ..Report::default() };
-        let released = report.respond(HEALING, &[codec::HEALTH_WITH_DUPLICATES]);
-        assert_eq!(released, report.encode(HEALING));
-
-        let received = Report::from_response(&report.respond(HEALING, REQUEST)).unwrap();
-        assert_eq!(received.unverified_copies, report.unverified_copies);
-        assert!(received.is_slow);
-    }
-
-    #[test]
-    fn older_processes_receive_the_released_format() {
-        let report = Report { is_slow: true, ..Report::default() };
-        assert_eq!(report.encode(HEALING - 1), codec::encode(codec::HEALTH, &Report::default()));
-        assert!(!Report::decode(&report.encode(HEALING - 1)).unwrap().is_slow);
-        assert!(Report::decode(&report.encode(HEALING)).unwrap().is_slow);
+        let mut report = Report::default();
+        let changes: [&dyn Fn(&mut Report); 4] = [
+            &|report| report.is_slow = true,
+            &|report| report.ephemeral_storage = Some(EphemeralStorage::Tmpfs),
+            &|report| report.duplicates = vec![duplicate.clone()],
+            &|report| report.unverified_copies = vec![copy.clone()],
+        ];
+        for change in changes {
+            change(&mut report);
+            let received = Report::from_response(&report.respond()).unwrap();
+            assert_eq!(format!("{received:?}"), format!("{report:?}"));
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::quality::{LOSS_WINDOW, LinkQuality, NodeQuality, Packets};
+use super::quality::{LOSS_WINDOW, LinkQuality, Packets};
 use super::{Bottleneck, Link, Row, SLOW_SYNC};
 use crate::timings::BACKLOG_MIN;
 use crate::types::NodeId;
@@ -28,19 +28,15 @@ impl Matrix {
         Self { rows: rows.map(|row| (row.node, row)).collect(), regions }
     }
 
-    /// A network in which all nodes run and are close, for a cluster that shares no rows yet.
-    pub(crate) fn uniform(regions: BTreeMap<NodeId, String>) -> Self {
-        Self::from_fn(regions, |_, _| LOOP)
-    }
-
     /// A network in which all nodes run.
+    #[cfg(test)]
     pub(crate) fn from_fn(
         regions: BTreeMap<NodeId, String>,
         link: impl Fn(NodeId, NodeId) -> Link,
     ) -> Self {
         let row = |node: &NodeId| {
             let links = regions.keys().map(|peer| (*peer, link(*node, *peer))).collect();
-            let quality = NodeQuality::default();
+            let quality = super::NodeQuality::default();
             (*node, Row { node: *node, age_ms: 0, is_catching_up: false, links, quality })
         };
         Self { rows: regions.keys().map(row).collect(), regions }

@@ -20,7 +20,7 @@ const LOSING_WITHIN: Duration = Duration::from_millis(1800);
 /// Fewer lost packets are one unlucky moment.
 const LOST_MIN: u64 = 6;
 
-/// The part of a row that is shared from [`RELEASE_0_8`](crate::features::RELEASE_0_8) on.
+/// The part of a row that is encoded after the rest.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct NodeQuality {
     /// How long its log takes to sync.

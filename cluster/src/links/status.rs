@@ -14,8 +14,7 @@ use crate::types::{NodeId, ShardId};
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct NetworkStatus {
-    /// The link between each pair of running nodes. Empty until
-    /// [`RELEASE_0_7`](crate::features::RELEASE_0_7) is active.
+    /// The link between each pair of running nodes.
     pub links: Vec<LinkStatus>,
     /// The longest round trip of the working links between each two regions, in the order of their
     /// names; `None` if all are broken. A region is paired with itself if its nodes are distant.

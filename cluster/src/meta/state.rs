@@ -127,11 +127,6 @@ impl From<Meta> for Summary {
 }
 
 impl Summary {
-    /// Whether [`Summary::meta`] alone is the complete metadata.
-    pub(crate) fn is_plain(&self) -> bool {
-        self.chunk_ids().is_empty() && self.extension == Extension::default()
-    }
-
     /// The chunks that every process needs: those of the policies and of the former namings.
     pub(crate) fn chunk_ids(&self) -> BTreeSet<ChunkId> {
         self.active.iter().chain(&self.renaming).chain(&self.history.namings).copied().collect()

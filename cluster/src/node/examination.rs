@@ -36,7 +36,7 @@ pub(super) fn serve(
     reply: Reply,
 ) {
     let Ok(report) = IntegrityReport::decode(&body) else { return };
-    let version = from.version.min(router.features.active());
+    let version = from.version;
     if let Some(fence) = integrity.fence_for(from.node, &report) {
         tracing::warn!(node = from.node.0, "fencing a second or outdated process of a node");
         return reply.send(fence.encode(version).into());

@@ -8,10 +8,9 @@ use tokio::time::sleep;
 
 use super::Inner;
 use crate::clock;
-use crate::features::ENVELOPES;
 use crate::meta::HoldChange;
+use crate::transport::Request;
 use crate::transport::rpc::{NO_SHARD, Opcode};
-use crate::transport::{CallError, Request};
 use crate::types::NodeId;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,10 +21,6 @@ pub(super) async fn set(inner: &Inner) {
     while inner.router.metadata().version == 0 {
         match nodes_that_check(inner).await {
             Some(nodes) if nodes.is_empty() => return,
-            Some(_) if inner.router.features.active() < ENVELOPES => {
-                tracing::warn!("[backup] is waiting for every initial member to be upgraded");
-                sleep(TIMEOUT).await;
-            }
             Some(nodes) => {
                 let (change, until) = (HoldChange::Begin(nodes), clock::now() + TIMEOUT);
                 if let Ok(Ok(_)) = inner.client.change_hold(change, until).await {
@@ -52,8 +47,6 @@ async fn nodes_that_check(inner: &Inner) -> Option<BTreeSet<NodeId>> {
             Request { kind: Opcode::ChecksBackup.into(), shard: NO_SHARD, body: Bytes::new() };
         match inner.transport.call(peer.id, request, TIMEOUT).await {
             Ok(body) => nodes.extend((body == response(true)).then_some(peer.id)),
-            // It runs an older release.
-            Err(CallError::Refused) => {}
             Err(_) => return None,
         }
     }

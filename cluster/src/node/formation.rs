@@ -12,7 +12,6 @@ use super::{Inner, feature_activation, first_hold};
 use crate::clock;
 use crate::config::NodeConfig;
 use crate::error::StartError;
-use crate::features::SHARD_SETS;
 use crate::meta::placement::SLOTS;
 use crate::meta::{
     Change, FormerNamings, Home, LayoutChange, MetaState, POLICY_BYTES_MAX, Refusal, Survive,
@@ -44,7 +43,6 @@ async fn found(inner: &Inner) -> Result<(), StartError> {
     let (config, router) = (&inner.config, &inner.router);
     let members: Vec<_> = config.peers.iter().map(|peer| peer.id).collect();
     let Some(nodes) = inner.bootstrapper.first_members(&config.peers) else { return Ok(()) };
-    // Clusters created by older releases have no meta group yet.
     inner.meta_group.initialize(&members).await?;
     feature_activation::before_first_metadata(inner).await;
     first_hold::set(inner).await;
@@ -57,9 +55,6 @@ async fn found(inner: &Inner) -> Result<(), StartError> {
     while router.metadata().version == 0 {
         let layout = MetaState::first_layout(found(None), config.shards, &config.zones, &confined)
             .map_err(|error| StartError::Config(error.to_string()))?;
-        // With older members, only a home that needs the layout is worth waiting for.
-        let is_required = is_confined || shards != config.shards;
-        let layout = layout.filter(|_| is_required || router.features.active() >= SHARD_SETS);
         let policy = config.first_policy.clone().filter(|_| !is_confined);
         propose(inner, 0, found(policy), layout).await?;
     }
@@ -141,10 +136,6 @@ async fn propose(
     match result {
         Ok(Err(reason @ Refusal::TooLong)) if bytes > POLICY_BYTES_MAX => {
             return Err(StartError::Config(reason.to_string()));
-        }
-        Ok(Err(reason @ Refusal::TooLong)) => tracing::warn!(%reason, "initial policy is waiting"),
-        Ok(Err(Refusal::State)) if inner.router.features.active() < SHARD_SETS => {
-            tracing::warn!("the homes are waiting for every initial member to be upgraded");
         }
         result => tracing::debug!(?result, "proposed the initial metadata"),
     }

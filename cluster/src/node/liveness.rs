@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use super::Inner;
 use crate::clock;
-use crate::features::HEALING;
 use crate::meta::{Healing, HealingChange, LayoutChange};
 use crate::types::NodeId;
 
@@ -20,7 +19,7 @@ pub(super) async fn run(inner: Arc<Inner>) {
     let (group, mut silence) = (&inner.meta_group, Silence::default());
     loop {
         tokio::time::sleep(ROUND).await;
-        if !group.is_leader() || group.quorum_lost() || inner.router.features.active() < HEALING {
+        if !group.is_leader() || group.quorum_lost() {
             silence = Silence::default();
             continue;
         }

@@ -161,7 +161,6 @@ impl ReplicaFactory {
             router.meta(),
             self.stores.records.clone(),
             router.capacity.clone(),
-            router.features.active.clone(),
         ));
         let metadata = router.meta().borrow().clone();
         // Until metadata exists, each initial member hosts every shard.

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Inner, examination};
 use crate::clock;
-use crate::features::{BASELINE, RELEASE_0_10};
+use crate::features::OLDEST;
 use crate::raft::{Fault, Integrity, IntegrityReport, Leadership, Replica, SenderStatus};
 use crate::router::{Router, fetch_confirmation};
 use crate::runtime::metric_names;
@@ -56,7 +56,8 @@ pub(super) fn obstacle(integrity: &Integrity, router: &Router) -> Option<String>
     router.alarm().or_else(|| (!integrity.is_open()).then(|| starting.to_owned()))
 }
 
-/// Answers a peer's report. Drops `reply` on failure, because a refusal means an older release.
+/// Answers a peer's report. Drops `reply` on failure, because the previous release admits a peer
+/// unchecked if it refuses.
 pub(super) fn serve(
     integrity: Arc<Integrity>,
     router: Arc<Router>,
@@ -85,7 +86,7 @@ pub(super) fn serve(
             sleep(examination::PACE).await;
         }
         let report = report(&integrity, &router, peer, from.version);
-        reply.send(report.encode(router.features.active()).into());
+        reply.send(report.encode(from.version).into());
     });
 }
 
@@ -125,14 +126,7 @@ async fn report_to_peers(inner: &Inner) {
 async fn round(inner: &Inner, peer: NodeId) -> NodeId {
     let integrity = &inner.starter.integrity;
     let result = exchange(inner, peer).await;
-    if result == Err(CallError::Refused) && !integrity.admit_legacy(peer) {
-        tracing::error!(
-            peer = peer.0,
-            "a peer's data directory was rolled back to an older release, so the peer is excluded; \
-             start it with this release"
-        );
-        sleep(REPORT_INTERVAL).await;
-    } else if integrity.is_verified(peer) {
+    if integrity.is_verified(peer) {
         catch_up_from(inner, peer).await;
         sleep(REPORT_INTERVAL).await;
     } else if result.is_err() {
@@ -147,8 +141,8 @@ async fn exchange(inner: &Inner, peer: NodeId) -> Result<(), CallError> {
         return Err(CallError::NotSent);
     }
 
-    let version = inner.transport.processes().version_of(peer).unwrap_or(BASELINE);
-    let body = report(integrity, router, peer, version).encode(router.features.active()).into();
+    let version = inner.transport.version_with(peer).unwrap_or(OLDEST);
+    let body = report(integrity, router, peer, version).encode(version).into();
     let request = Request { kind: Opcode::Witness.into(), shard: ShardId::NODE, body };
     let process = inner.transport.processes().accepted(peer);
     let response = inner.transport.call(peer, request, REPORT_TIMEOUT).await?;
@@ -292,13 +286,11 @@ async fn wait_for_witnesses(inner: &Inner, connect_grace: Duration) {
     integrity.accept_process();
 
     wait_for_peers(inner, connect_until, |peer| integrity.is_verified(peer)).await;
-    if inner.router.features.active() >= RELEASE_0_10 {
-        let state = inner.router.meta_state();
-        let is_expected =
-            |peer: &NodeId| *peer != inner.config.id && !state.healing().dead.contains(peer);
-        let expected = state.nodes.keys().copied().filter(is_expected);
-        integrity.note_absent(expected, &replicas(&inner.router));
-    }
+    let state = inner.router.meta_state();
+    let is_expected =
+        |peer: &NodeId| *peer != inner.config.id && !state.healing().dead.contains(peer);
+    let expected = state.nodes.keys().copied().filter(is_expected);
+    integrity.note_absent(expected, &replicas(&inner.router));
     integrity.open();
 }
 

@@ -9,7 +9,7 @@ mod pieces;
 mod send;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, Semaphore};
@@ -19,7 +19,6 @@ pub(super) use self::pieces::PieceHead;
 pub(super) use self::pieces::Pieces;
 pub(super) use self::send::{is_bulk, send_in_parts};
 use crate::clock::{self, ClockGuard};
-use crate::features::{ActiveVersion, RELEASE_0_7};
 use crate::types::NodeId;
 
 /// The limits of the window. The smallest takes an eighth of a second at 8 Mbit/s.
@@ -41,8 +40,6 @@ const IDLE_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(crate) struct BulkWindows {
     guard: Arc<ClockGuard>,
-    /// Unknown until the node has recovered its metadata.
-    version: Arc<OnceLock<ActiveVersion>>,
     peers: Arc<Mutex<BTreeMap<NodeId, Arc<BulkWindow>>>>,
 }
 
@@ -50,7 +47,6 @@ pub(crate) struct BulkWindows {
 pub(super) struct BulkWindow {
     peer: NodeId,
     guard: Arc<ClockGuard>,
-    version: Arc<OnceLock<ActiveVersion>>,
     state: Mutex<Window>,
     /// Lets senders wait for space in turn.
     turn: Semaphore,
@@ -74,12 +70,7 @@ struct Window {
 
 impl BulkWindows {
     pub(crate) fn new(guard: Arc<ClockGuard>) -> Self {
-        Self { guard, version: Arc::default(), peers: Arc::default() }
-    }
-
-    /// Tells the windows which requests the peers understand.
-    pub(crate) fn follow(&self, version: &ActiveVersion) {
-        self.version.get_or_init(|| version.clone());
+        Self { guard, peers: Arc::default() }
     }
 
     pub(super) fn to(&self, peer: NodeId) -> Arc<BulkWindow> {
@@ -88,7 +79,6 @@ impl BulkWindows {
             Arc::new(BulkWindow {
                 peer,
                 guard,
-                version: self.version.clone(),
                 state,
                 turn: Semaphore::new(1),
                 freed: Notify::new(),
@@ -110,9 +100,7 @@ impl BulkWindow {
 
     /// Whether a request is worth sending in pieces. Within a region, that would only add messages.
     fn needs_pieces(&self, bytes: usize) -> bool {
-        bytes > 2 * self.part_bytes()
-            && !self.is_nearby()
-            && self.version.get().is_some_and(|version| version.get() >= RELEASE_0_7)
+        bytes > 2 * self.part_bytes() && !self.is_nearby()
     }
 
     fn is_nearby(&self) -> bool {

@@ -1,18 +1,14 @@
 //! Digests of a shard's records, by which replicas are compared.
 
-use std::collections::BTreeSet;
-
 use protocol::machine::ShardExtension;
-use protocol::record::State;
-use protocol::{Record, RecordName, Timestamp};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::head::ShardMeta;
 use super::record_store::ApplyError;
 use super::snapshot::CHUNK_BYTES;
-use super::{LeaderRead, Replica, Stopped};
-use crate::codec::{self, Enveloped};
+use super::{Replica, Stopped};
+use crate::codec::{self};
 use crate::runtime::task;
 use crate::storage::records::ShardRecords;
 
@@ -50,65 +46,6 @@ impl Replica {
             Stopped
         })
     }
-}
-
-impl LeaderRead<'_> {
-    /// Which operations of which tenants have live records here at `now`; `None` where there are
-    /// more than `bytes_max` bytes. Reads all records, as [`Replica::digest`] does.
-    ///
-    /// # Errors
-    /// When the record store cannot be read.
-    pub(crate) async fn operations(
-        &self,
-        now: Timestamp,
-        bytes_max: usize,
-        permit: OwnedSemaphorePermit,
-    ) -> Result<Option<BTreeSet<(String, String)>>, Stopped> {
-        let records = self.replica().records.clone();
-        let found = task::blocking(move || {
-            let found = live_operations(&records, now, bytes_max);
-            drop(permit);
-            found
-        });
-        let found = found.await;
-        found.map_err(|_| Stopped)?.map_err(|error| {
-            tracing::error!(shard = self.replica().shard.0, %error, "records cannot be read");
-            Stopped
-        })
-    }
-}
-
-/// The tenants and operations of the records that a claim at `now` would meet; `None` where there
-/// are more than `bytes_max` bytes.
-fn live_operations(
-    records: &ShardRecords,
-    now: Timestamp,
-    bytes_max: usize,
-) -> Result<Option<BTreeSet<(String, String)>>, ApplyError> {
-    let (view, mut found) = (records.view()?, BTreeSet::new());
-    let mut total = 0;
-    for chunk in view.chunks(CHUNK_BYTES) {
-        for (name, bytes) in &chunk?.entries {
-            let record: Record = Record::decode(bytes)?;
-            let Some(generation) = record.generation() else { continue };
-            let lapsed = matches!(
-                generation.state,
-                State::Done { retain_until: Some(end), .. } if now >= end
-            );
-            let name = RecordName::from_bytes(name.to_vec());
-            let (false, Some((scope, _))) = (lapsed, name.parts()) else { continue };
-            let operation = scope.operation.or(generation.operation.clone()).unwrap_or_default();
-            // A length takes at most three bytes.
-            let encoded = scope.tenant.len() + operation.len() + 6;
-            if found.insert((scope.tenant, operation)) {
-                total += encoded;
-            }
-            if total > bytes_max {
-                return Ok(None);
-            }
-        }
-    }
-    Ok(Some(found))
 }
 
 fn of(records: &ShardRecords) -> Result<ShardDigest, ApplyError> {

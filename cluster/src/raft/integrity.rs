@@ -443,18 +443,6 @@ impl Integrity {
         self.lock().ledger.rolled_back.contains(&ShardId::META.0)
     }
 
-    /// Notes that `peer` runs a release that is too old to exchange reports, and admits it
-    /// unchecked.
-    ///
-    /// Returns `false`, and excludes the peer, if the peer has sent reports before. The old release
-    /// cannot open an upgraded data directory, so the peer must be running on an older copy.
-    pub(crate) fn admit_legacy(&self, peer: NodeId) -> bool {
-        let mut state = self.lock();
-        let verified = !state.ledger.peers.contains_key(&peer);
-        state.sessions.entry(peer).or_default().verified = verified;
-        verified
-    }
-
     /// Whether `peer` has verified this node, which completes the startup exchange with that peer.
     pub(crate) fn is_verified(&self, peer: NodeId) -> bool {
         self.lock().is_verified(peer)

@@ -38,19 +38,18 @@ mod tests {
     use crate::codec::Encoding;
 
     #[test]
-    fn entry_has_the_oldest_format_that_holds_it_until_envelopes_are_active() {
+    fn every_format_shows_its_timestamp_and_its_directives() {
         let at = Timestamp::from_millis(1_800_000_000_000);
         let batch = Batch { at, order: None, commands: Vec::new() };
         let clock = Directive::Clock(ClockReading::new(7, false, at, None));
-        for (directives, format) in [(vec![], codec::BATCH), (vec![clock], codec::EXTENDED_BATCH)] {
+        let untagged = protocol::untagged::Batch { at, order: None, commands: Vec::new() };
+        let plain = codec::encode(codec::BATCH, &untagged);
+        let extended = codec::encode(codec::EXTENDED_BATCH, &(&untagged, vec![&clock]));
+        for (directives, untagged) in [(vec![], plain), (vec![clock], extended)] {
             let entry = LogEntry::new(batch.clone(), directives);
-            for (encoding, format) in [
-                (Encoding::Legacy, format),
-                (Encoding::Envelope, codec::ENVELOPE),
-                (Encoding::Compact, codec::COMPACT),
-            ] {
-                let bytes = Bytes::from(entry.encode(encoding));
-                assert_eq!((bytes[0], timestamp(&bytes).unwrap()), (format, at));
+            for bytes in [untagged, entry.encode_as(Encoding::Envelope), entry.encode()] {
+                let bytes = Bytes::from(bytes);
+                assert_eq!(timestamp(&bytes).unwrap(), at);
                 assert_eq!(LogEntry::decode(&bytes).unwrap(), entry);
                 assert_eq!(has_directives(&bytes), !entry.directives.is_empty());
             }

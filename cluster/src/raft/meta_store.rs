@@ -19,10 +19,13 @@ pub(crate) type SummaryHead = Head<(Summary, Vec<ChunkId>)>;
 
 /// The feature version is part of the state, so every replica chooses the same encoding.
 pub(super) fn encode_head(head: Head<&MetaState>) -> Vec<u8> {
-    let encoding = Encoding::at(head.machine.summary.feature_version);
+    let encoding = match head.machine.summary.feature_version {
+        ..features::ENVELOPES => Encoding::Untagged,
+        _ => Encoding::Envelope,
+    };
     let head: SummaryHead =
         head.map(|state| (Summary::clone(&state.summary), state.chunks.keys().copied().collect()));
-    head.encode(encoding)
+    head.encode_as(encoding)
 }
 
 pub(super) fn decode_head(stored: Option<&[u8]>) -> Result<SummaryHead, CodecError> {
@@ -103,8 +106,7 @@ mod tests {
         let state = watch::Sender::new(Arc::new(Meta { version: 1, ..Meta::default() }.into()));
         let mut pending = PendingRecords::new(&leader);
         for command in commands {
-            let entry =
-                Proposal { at: Timestamp::default(), base: 1, command }.encode(Encoding::Legacy);
+            let entry = Proposal { at: Timestamp::default(), base: 1, command }.encode();
             apply(&state, &mut pending, &entry).unwrap().unwrap();
         }
         let state = state.borrow().clone();

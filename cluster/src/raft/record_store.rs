@@ -58,7 +58,7 @@ impl PendingRecords {
             bytes: 0,
             transitions,
             erases: false,
-            encoding: Encoding::Legacy,
+            encoding: Encoding::Untagged,
             scratch: Vec::with_capacity(1024),
         }
     }
@@ -172,7 +172,7 @@ impl RecordStore for PendingRecords {
         self.batch.move_share(share(before), share(after));
         let stored = after.map(|record| {
             self.scratch.clear();
-            record.encode_into(&mut self.scratch, self.encoding);
+            record.encode_as_into(self.encoding, &mut self.scratch);
             Slice::new(&self.scratch)
         });
         self.write(name, stored);

@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use super::Router;
 use crate::codec;
-use crate::features::METADATA_EXTENSION;
 use crate::meta::{Change, MemberAddress, MetaCommand, MetaState};
 use crate::timings::AGE_MAX;
 use crate::transport::Reply;
@@ -54,7 +53,7 @@ impl Router {
     }
 
     /// Tells `peer` that this node is at `address`. Returns where that peer reaches each member, or
-    /// `None` if it does not respond or runs an earlier release.
+    /// `None` if it does not respond.
     pub(crate) async fn advertise(&self, peer: NodeId, address: &Address) -> Option<Addresses> {
         let own = Addresses::from([(self.own, address.clone())]);
         let remote = self.remote_leader(peer, NO_SHARD);
@@ -128,9 +127,6 @@ impl Router {
     /// A command, with its base version, that publishes the host name of an initial member.
     /// [`Change::Found`] cannot carry names, and a process need not list every member.
     pub(crate) fn unpublished_address(&self) -> Option<(u64, MetaCommand)> {
-        if self.features.active() < METADATA_EXTENSION {
-            return None;
-        }
         let state = self.meta_state();
         let (node, address) = self.configured.iter().find(|(node, _)| {
             state.nodes.get(node).is_some_and(|member| member.addr.ip().is_unspecified())

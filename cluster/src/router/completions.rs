@@ -16,7 +16,6 @@ use super::timing::FORWARD_TIMEOUT_MAX;
 use super::{RemoteLeader, Router};
 use crate::clock;
 use crate::error::SubmitError;
-use crate::features::RELEASE_0_8;
 use crate::runtime::task;
 use crate::shard::SubmitResult;
 use crate::timings::POLL_INTERVAL;
@@ -87,11 +86,11 @@ impl Router {
     pub(crate) async fn renew(&self, renewal: &Command, deadline: Instant) -> SubmitResult {
         let id = self.shard_of(renewal.name());
         let attempt = |until| async move {
-            let remote = self.route(id)?.filter(|_| self.features.active() >= RELEASE_0_8);
-            let Some(remote) = remote else {
+            self.features.active.require_window()?;
+            let Some(remote) = self.route(id)? else {
                 return self.try_submit(id, renewal, None, until).await;
             };
-            self.response_of(&remote, remote.renew(renewal, self.features.encoding(), until)).await
+            self.response_of(&remote, remote.renew(renewal, until)).await
         };
         self.retry(id, deadline, attempt).await
     }

@@ -1,7 +1,5 @@
 //! The report that every process polls from every node: which shards it leads, and their progress.
 
-pub(super) mod former;
-
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -9,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock;
 use crate::codec::{self, CodecError};
-use crate::features::{RELEASE_0_7, RELEASE_0_8};
 use crate::links::{NodeQuality, Row};
 use crate::raft::Leadership;
 use crate::timings::AGE_MAX;
@@ -39,7 +36,7 @@ pub(crate) struct Confirmation {
     pub(crate) shards: Vec<Entry>,
     /// Its replicas' leader hints, which reveal a new leader before a quorum confirms it.
     pub(crate) leaders: Vec<(u16, Leadership)>,
-    /// What it knows of the network. Encoded after the rest, from [`RELEASE_0_7`] on.
+    /// What it knows of the network. Encoded after the rest.
     #[serde(skip)]
     pub(crate) rows: Vec<Row>,
 }
@@ -61,34 +58,12 @@ pub(crate) struct Entry {
 }
 
 impl Confirmation {
-    /// Encodes the report for a wire version.
-    pub(super) fn encode(self, version: u16) -> Vec<u8> {
-        if version == codec::WIRE_OLDEST {
-            return codec::encode(codec::former::CONFIRMED, &former::Confirmation::from(self));
-        }
-        if version < RELEASE_0_7 {
-            return codec::encode(codec::CONFIRMED, &self);
-        }
-        if version < RELEASE_0_8 {
-            return codec::encode(codec::CONFIRMED_WITH_LINKS, &(&self, &self.rows));
-        }
+    pub(super) fn encode(self) -> Vec<u8> {
         let rows = Vec::from_iter(self.rows.iter().map(|row| (row, &row.quality)));
         codec::encode(codec::CONFIRMED_WITH_QUALITY, &(&self, rows))
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        if codec::version_of(bytes) == Some(codec::former::CONFIRMED) {
-            return codec::decode::<former::Confirmation>(codec::former::CONFIRMED, bytes)
-                .map(Self::from);
-        }
-        if codec::version_of(bytes) == Some(codec::CONFIRMED) {
-            return codec::decode(codec::CONFIRMED, bytes);
-        }
-        if codec::version_of(bytes) == Some(codec::CONFIRMED_WITH_LINKS) {
-            let (report, rows) = codec::decode(codec::CONFIRMED_WITH_LINKS, bytes)?;
-            return Ok(Self { rows, ..report });
-        }
-
         let (mut report, rows): (Self, Vec<(Row, NodeQuality)>) =
             codec::decode(codec::CONFIRMED_WITH_QUALITY, bytes)?;
         for (mut row, quality) in rows {
@@ -120,8 +95,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn older_nodes_receive_a_format_they_can_read() {
-        let report = || Confirmation {
+    fn report_keeps_its_rows() {
+        let report = Confirmation {
             eligibility: Eligibility::DiskFull,
             metadata_version: 7,
             shards: vec![Entry {
@@ -135,16 +110,8 @@ mod tests {
             leaders: vec![(1, Leadership { term: 5, node: NodeId(2) })],
             rows: crate::links::Links::new(NodeId(2)).shared_rows(),
         };
-        // As such a node writes it: false, 7, one shard: 1, 5, 9, 3, one member: 2, false; and one
-        // leader: 1, 5, 2.
-        let former = [5, 0, 7, 1, 1, 5, 9, 3, 1, 2, 0, 1, 1, 5, 2];
-        assert_eq!(report().encode(codec::WIRE_OLDEST), former);
-        let decoded = Confirmation::decode(&former).unwrap();
-        assert_eq!((decoded.eligibility, decoded.shards[0].index), (Eligibility::Unfit, 9));
-        for (version, rows) in [(RELEASE_0_7 - 1, 0), (RELEASE_0_7, 1), (RELEASE_0_8, 1)] {
-            let decoded = Confirmation::decode(&report().encode(version)).unwrap();
-            assert_eq!((decoded.eligibility, decoded.shards[0].index), (Eligibility::DiskFull, 9));
-            assert_eq!(decoded.rows.len(), rows);
-        }
+        let decoded = Confirmation::decode(&report.encode()).unwrap();
+        assert_eq!((decoded.eligibility, decoded.shards[0].index), (Eligibility::DiskFull, 9));
+        assert_eq!(decoded.rows.len(), 1);
     }
 }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
-use crate::codec::{self, Encoding};
+use crate::codec;
 use crate::features::{ActiveVersion, BASELINE, FeatureStatus, SUPPORTED};
 use crate::timings::{AGE_MAX, POLL_INTERVAL};
 use crate::transport::rpc::{NO_SHARD, Opcode};
@@ -49,11 +49,6 @@ impl FeatureTable {
         self.active.get()
     }
 
-    /// The encoding that every member is known to read.
-    pub(crate) fn encoding(&self) -> Encoding {
-        Encoding::at(self.active())
-    }
-
     /// Records that the meta group has committed `version`.
     pub(super) fn advance(&self, version: u16) {
         if self.active.raise(version) {
@@ -61,7 +56,8 @@ impl FeatureTable {
         }
     }
 
-    /// Refuses a peer that cannot read the formats in use.
+    /// Refuses a peer below the version that the meta group has committed. A member that this
+    /// refuses has missed an upgrade, and is fenced.
     pub(crate) fn admit(&self, version: u16) -> Result<(), String> {
         let active = self.active();
         if active == BASELINE || version >= active {
@@ -105,6 +101,11 @@ impl FeatureTable {
             nodes: members.map(|node| (node, supported(node))).collect(),
             gateways: gateways.fold(peers.oldest_gateway(), u16::min).max(active),
         }
+    }
+
+    /// Whether `node` has answered the last poll.
+    pub(crate) fn has_report_of(&self, node: NodeId) -> bool {
+        self.lock().reports.contains_key(&node)
     }
 
     /// Polls the nodes until the newest version that this release supports is active.

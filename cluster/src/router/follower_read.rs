@@ -80,7 +80,7 @@ impl Router {
         &self,
         claim: &Claim,
     ) -> Option<(Arc<ShardHandle>, ShardPosition, Duration)> {
-        if claim.name.is_too_long() {
+        if claim.name.is_too_long() || !self.features.active.is_in_window() {
             return None;
         }
         let id = self.shard_of(&claim.name);
@@ -95,8 +95,8 @@ impl Router {
         Some((shard, position, age))
     }
 
-    /// Serves this node's confirmation in the caller's wire version.
-    pub(crate) fn serve_confirm(&self, version: u16, reply: Reply) {
+    /// Serves this node's confirmation.
+    pub(crate) fn serve_confirm(&self, reply: Reply) {
         let entry = |id: ShardId| {
             let replica = self.replica(id)?;
             let QuorumConfirmation { term, index, age } = replica.confirmed()?;
@@ -114,6 +114,6 @@ impl Router {
             (self.eligibilities.own(), self.metadata.borrow().version.max(applied));
         let (leaders, rows) = (leaders.collect(), self.links.shared_rows());
         let report = Confirmation { eligibility, metadata_version, shards, leaders, rows };
-        reply.send(report.encode(version).into());
+        reply.send(report.encode().into());
     }
 }

@@ -15,7 +15,7 @@ use super::discovery::SUSPECT_AFTER;
 use super::timing::time_left;
 use super::{Forward, ForwardRead, ReadResult, Router, relay};
 use crate::clock;
-use crate::codec::{self, Encoding, Enveloped};
+use crate::codec::{self, Enveloped};
 use crate::error::{Certainty, SubmitError};
 use crate::runtime::random;
 use crate::shard::{SubmitResult, TransferError};
@@ -57,17 +57,16 @@ impl RemoteLeader<'_> {
         command: &Command,
         qualifier: Option<Qualifier>,
         ticket: Option<u64>,
-        encoding: Encoding,
         deadline: Instant,
     ) -> SubmitResult {
         let timeout = time_left(deadline)?;
         let timeout_ms = timeout.as_millis() as u64;
         let forward = Forward { command: Cow::Borrowed(command), qualifier, timeout_ms };
         let (opcode, body) = match ticket {
-            None => (Opcode::Submit, forward.encode(encoding)),
+            None => (Opcode::Submit, forward.encode()),
             Some(ticket) => {
                 let mut body = codec::encode(codec::TICKET, &ticket);
-                forward.encode_into(&mut body, encoding);
+                forward.encode_into(&mut body);
                 (Opcode::SubmitWithTicket, body)
             }
         };
@@ -79,17 +78,12 @@ impl RemoteLeader<'_> {
     }
 
     /// Forwards a renewal as [`Opcode::Renew`].
-    pub(super) async fn renew(
-        &self,
-        renewal: &Command,
-        encoding: Encoding,
-        deadline: Instant,
-    ) -> SubmitResult {
+    pub(super) async fn renew(&self, renewal: &Command, deadline: Instant) -> SubmitResult {
         let timeout = time_left(deadline)?;
         let timeout_ms = timeout.as_millis() as u64;
         let forward = Forward { command: Cow::Borrowed(renewal), qualifier: None, timeout_ms };
 
-        let reply = self.send(Opcode::Renew, forward.encode(encoding).into(), timeout).await?;
+        let reply = self.send(Opcode::Renew, forward.encode().into(), timeout).await?;
         SubmitResult::decode(&reply).map_err(|_| SubmitError::Lost)?
     }
 

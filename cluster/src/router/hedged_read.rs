@@ -67,7 +67,7 @@ impl Router {
         let id = self.shard_of(&claim.name);
         let nearest = self.nearest_replica(id)?;
         let requested = clock::now();
-        let body = claim.encode(self.features.encoding()).into();
+        let body = claim.encode().into();
         let request = Request { kind: Opcode::FollowerRead.into(), shard: id, body };
         let reply = self.transport.call(nearest, request, AGE_MAX).await.ok()?;
         let repeated = Option::<FollowerReplay>::decode(&reply);
@@ -100,7 +100,7 @@ impl Router {
                 // Rounded up, so that the age is never understated.
                 FollowerReplay { decided, age_ms: age.as_millis() as u64 + 1 }
             });
-            reply.send(repeated.encode(self.features.encoding()).into());
+            reply.send(repeated.encode().into());
         });
     }
 }

@@ -86,14 +86,13 @@ impl Router {
             tracing::warn!(shard = id.0, "forwarded list is unreadable");
             return reply.refuse();
         };
-        let encoding = self.features.encoding();
         task::spawn(async move {
             let limit = (forward.limit as usize).min(LIST_MAX);
             let listed = list_here(shard.replica(), forward.after, limit);
             let deadline = deadline_after(forward.timeout_ms);
             let listed = tokio::time::timeout_at(deadline.into(), listed).await;
             let listed: ListResult = listed.unwrap_or(Err(SubmitError::TimedOut));
-            reply.send(listed.encode(encoding).into());
+            reply.send(listed.encode().into());
         });
     }
 }

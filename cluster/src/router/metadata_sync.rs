@@ -8,9 +8,9 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
 use super::Router;
-use crate::codec::{self, Encoding, Enveloped};
+use crate::codec::{self, Enveloped};
 use crate::error::SubmitError;
-use crate::features::{BASELINE, FeatureStatus};
+use crate::features::{FeatureStatus, OLDEST};
 use crate::meta::chunks::{self, CHUNKS_IN_FLIGHT, ChunkId, Chunks, chunk_id};
 use crate::meta::placement::SlotTable;
 use crate::meta::{Meta, MetaState, PolicyDocument, Summary};
@@ -59,22 +59,20 @@ impl Router {
         self.features.status(self.own, members.filter(has_started))
     }
 
-    /// Serves [`Opcode::GetMetadata`]. The response is empty if the caller is up to date.
-    /// Otherwise it includes the feature version, which a process needs before its first claim.
+    /// Serves [`Opcode::GetMetadata`]. The response includes the feature version, which a process
+    /// needs before its first claim. It is empty if the caller is up to date, or that is too old.
     pub(crate) fn serve_meta(&self, body: &[u8], reply: Reply) {
         let Ok(known) = codec::decode::<u64>(codec::META_KNOWN, body) else {
             return reply.refuse();
         };
         // Activation does not publish a new state, so the state's own feature version may be old.
         let (state, feature_version) = (self.meta_state(), self.features.active());
-        if state.version <= known {
+        if state.version <= known || feature_version < OLDEST {
             reply.send(Bytes::new());
-        } else if feature_version == BASELINE && state.summary.is_plain() {
-            reply.send(codec::encode(codec::META_SHOWN, &*state.meta).into());
         } else {
             let mut summary = Summary::clone(&state.summary);
             summary.feature_version = feature_version;
-            reply.send(summary.encode(Encoding::at(feature_version)).into());
+            reply.send(summary.encode().into());
         }
     }
 
@@ -99,11 +97,10 @@ impl Router {
         let call = remote.call::<_, { codec::META_KNOWN }>(Opcode::GetMetadata, &known, AGE_MAX);
         let Ok(response) = call.await else { return };
         let decoded = match codec::version_of(&response) {
-            None => Ok(()),
-            Some(codec::META_SHOWN) => codec::decode::<Meta>(codec::META_SHOWN, &response)
-                .map(|meta| self.update_metadata(Arc::new(meta.into()))),
-            Some(_) => Summary::decode(&response)
+            Some(codec::ENVELOPE) => Summary::decode(&response)
                 .map(|summary| drop(self.to_download.send_replace(Some((peer, summary))))),
+            // The previous release sends older formats until it has activated envelopes.
+            _ => Ok(()),
         };
         if let Err(error) = decoded {
             tracing::warn!(peer = peer.0, %error, "cluster metadata is unreadable");

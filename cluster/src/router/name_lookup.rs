@@ -18,7 +18,6 @@ use super::{RemoteLeader, Router, submit_here};
 use crate::clock;
 use crate::codec;
 use crate::error::SubmitError;
-use crate::features::FORMER_NAMINGS;
 use crate::runtime::task;
 use crate::transport::Reply;
 use crate::transport::rpc::Opcode;
@@ -77,9 +76,6 @@ impl Router {
         linearizable: bool,
         until: Instant,
     ) -> NameLookupResult {
-        if self.features.active() < FORMER_NAMINGS {
-            return Ok(NameStatus::of(self.read(name, until).await?.record.as_ref(), NO_FENCE));
-        }
         let id = self.shard_of(name);
         if !linearizable
             && self.shard(id).is_none()

@@ -16,7 +16,6 @@ use protocol::{Claim, CommandOutput, Millis, Outcome, Record, RecordName, Timest
 use super::Router;
 use super::timing::time_left;
 use crate::error::SubmitError;
-use crate::features::RELEASE_0_9;
 use crate::runtime::task;
 use crate::shard::SubmitResult;
 use crate::timings::AGE_MAX;
@@ -118,7 +117,7 @@ impl Router {
         deadline: Instant,
     ) -> SubmitResult {
         let is_resend = claim.journal.as_ref().is_some_and(|journal| journal.resends.is_some());
-        if is_resend || claim.is_background() || self.features.active() < RELEASE_0_9 {
+        if is_resend || claim.is_background() {
             return Ok(decided);
         }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::Router;
 use super::discovery::{SUSPECT_AFTER, SUSPECT_INTERVAL};
-use crate::features::RELEASE_0_7;
 use crate::links::{Matrix, Observation};
 use crate::timings::{LOAD_MAX, SILENCE_MAX, STRAINED_SILENCE_MAX};
 use crate::types::NodeId;
@@ -43,10 +42,7 @@ impl Router {
     pub(crate) fn matrix(&self) -> Matrix {
         let metadata = self.metadata();
         let regions = metadata.nodes.iter().map(|(node, member)| (*node, member.region.clone()));
-        match self.features.active() >= RELEASE_0_7 {
-            true => self.links.matrix(regions.collect()),
-            false => Matrix::uniform(regions.collect()),
-        }
+        self.links.matrix(regions.collect())
     }
 
     /// Updates the state of this process's links.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::timing::deadline_after;
 use super::{Forward, Router};
 use crate::clock;
-use crate::codec::{self, Encoding, Enveloped};
+use crate::codec::{self, Enveloped};
 use crate::error::{Certainty, SubmitError};
 use crate::runtime::task;
 use crate::timings::POLL_INTERVAL;
@@ -120,7 +120,7 @@ impl Router {
         let forward = Forward::decode(&body).map_err(|_| SubmitError::NoLeader)?;
         let deadline = deadline_after(forward.timeout_ms);
         let decided = self.submit_to(&leader, &forward.command, forward.qualifier, deadline).await;
-        Ok(decided.encode(Encoding::of(&body)).into())
+        Ok(decided.encode().into())
     }
 }
 

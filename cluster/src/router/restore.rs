@@ -41,12 +41,11 @@ impl Router {
     pub(crate) fn serve_restore(&self, id: ShardId, body: &[u8], reply: Reply) {
         let Some(shard) = self.shard(id) else { return reply.refuse() };
         let Ok(chunk) = Chunk::decode(body) else { return reply.refuse() };
-        let encoding = self.features.encoding();
         let until = clock::now() + reply.time_left();
 
         task::spawn(async move {
             let decided = restore_here(&shard, chunk, until).await;
-            reply.send(decided.encode(encoding).into());
+            reply.send(decided.encode().into());
         });
     }
 }

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use super::{RemoteLeader, Router};
 use crate::clock;
 use crate::error::SubmitError;
-use crate::features::RELEASE_0_7;
 use crate::flow::Way;
 use crate::timings::NEARBY;
 use crate::types::{NodeId, ShardId};
@@ -55,10 +54,8 @@ impl Router {
         id: ShardId,
     ) -> Result<Option<RemoteLeader<'_>>, SubmitError> {
         let Some(route) = self.route(id)? else { return Ok(None) };
-        let saves_time = !route.is_relay
-            && self.links.is_distant(route.node)
-            && self.shard(id).is_none()
-            && self.features.active() >= RELEASE_0_7;
+        let saves_time =
+            !route.is_relay && self.links.is_distant(route.node) && self.shard(id).is_none();
         if !saves_time {
             return Ok(Some(route));
         }
@@ -127,9 +124,6 @@ impl Router {
     /// over a link that is avoided.
     fn detour(&self, id: ShardId) -> Option<NodeId> {
         let leader = self.unreachable_leader(id)?;
-        if self.features.active() < RELEASE_0_7 {
-            return None;
-        }
 
         let replicas = self.replicas_of(id).into_iter();
         let able = replicas.filter(|replica| *replica != self.own && self.reaches(*replica));

@@ -5,7 +5,7 @@ use protocol::{CommandOutput, Outcome};
 
 use super::timing::deadline_after;
 use super::{Forward, ForwardRead, Router, read_here, submit_here};
-use crate::codec::{self, Encoding, Enveloped};
+use crate::codec::{self, Enveloped};
 use crate::raft::Ticket;
 use crate::runtime::task;
 use crate::shard::Responder;
@@ -41,7 +41,7 @@ impl Router {
         };
         let deadline = deadline_after(forward.timeout_ms);
         let ticket = ticket.filter(|_| shard.replica().may_delegate(&forward.command));
-        let respond = Responder::Peer { reply, encoding: Encoding::of(body), ticket };
+        let respond = Responder::Peer { reply, ticket };
         shard.submit(forward.command.into_owned(), forward.qualifier, deadline, respond);
     }
 
@@ -49,7 +49,6 @@ impl Router {
     pub(crate) fn serve_renewal(&self, id: ShardId, body: &[u8], reply: Reply) {
         let Some(shard) = self.shard(id) else { return reply.refuse() };
         let Ok(forward) = Forward::decode(body) else { return reply.refuse() };
-        let encoding = Encoding::of(body);
         let deadline = deadline_after(forward.timeout_ms);
         let renewal = forward.command.into_owned();
 
@@ -58,7 +57,7 @@ impl Router {
             if let Ok(CommandOutput { outcome: Outcome::Stale { record }, .. }) = &mut decided {
                 *record = None;
             }
-            reply.send(decided.encode(encoding).into());
+            reply.send(decided.encode().into());
         });
     }
 
@@ -69,11 +68,10 @@ impl Router {
             tracing::warn!(shard = id.0, "forwarded read is unreadable");
             return reply.refuse();
         };
-        let encoding = self.features.encoding();
         task::spawn(async move {
             let deadline = deadline_after(forward.timeout_ms);
             let found = read_here(&shard, forward.name, deadline).await;
-            reply.send(found.encode(encoding).into());
+            reply.send(found.encode().into());
         });
     }
 }

@@ -47,7 +47,7 @@ impl Router {
         until: Instant,
     ) -> ShardCommandResult {
         let attempt = |until| async move {
-            self.features.active.check(&order, || true)?;
+            self.features.active.check(&order)?;
             let Some(remote) = self.route(id)? else {
                 return self.order_here(id, order, until).await;
             };
@@ -62,6 +62,7 @@ impl Router {
         order: ShardCommand,
         until: Instant,
     ) -> ShardCommandResult {
+        self.features.active.require_window()?;
         let shard = self.shard(id).ok_or(SubmitError::NoLeader)?;
         if !shard.replica().takes_proposals() {
             return Err(SubmitError::NoLeader);
@@ -70,7 +71,7 @@ impl Router {
         let no_op = Command::Expire { name: RecordName::from_bytes(Vec::new()) };
         let batch = Batch { at: Timestamp::ZERO, order: Some(order), commands: vec![no_op] };
         let (done, applied) = oneshot::channel();
-        let body = LogEntry::from(batch).encode(self.features.encoding()).into();
+        let body = LogEntry::from(batch).encode().into();
         let response = |decided: Result<Vec<CommandOutput>, SubmitError>| {
             let first = |decided: Vec<CommandOutput>| decided.first().map(|first| first.basis);
             let position = decided.and_then(|decided| first(decided).ok_or(SubmitError::Lost));

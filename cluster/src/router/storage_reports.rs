@@ -8,7 +8,6 @@ use futures_util::future::join_all;
 use super::Router;
 use crate::capacity::{REPORT_INTERVAL, StorageReport};
 use crate::codec;
-use crate::features::RELEASE_0_9;
 use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{Reply, Request};
 use crate::types::NodeId;
@@ -25,10 +24,8 @@ impl Router {
     /// Keeps fetching the reports of the other nodes. Never returns.
     pub(crate) async fn poll_storage(&self) {
         loop {
-            if self.features.active() >= RELEASE_0_9 {
-                let nodes = self.transport.connected().into_iter();
-                join_all(nodes.map(|node| self.fetch_storage(node))).await;
-            }
+            let nodes = self.transport.connected().into_iter();
+            join_all(nodes.map(|node| self.fetch_storage(node))).await;
 
             let metadata = self.metadata();
             let is_known = |node: &NodeId| *node == self.own || metadata.nodes.contains_key(node);

@@ -10,7 +10,6 @@ use protocol::Millis;
 use super::Router;
 use crate::clock::{self, AcceptError, TimeReport};
 use crate::codec;
-use crate::features::CLUSTER_TIME;
 use crate::timings::AGE_MAX;
 use crate::transport::rpc::{NO_SHARD, Opcode};
 use crate::transport::{Reply, Request};
@@ -28,20 +27,17 @@ type AcceptResult = Result<i64, AcceptError>;
 impl Router {
     /// Runs until the future is dropped.
     pub(super) async fn synchronize_time(&self) {
-        let (started, mut next_poll) = (clock::now(), clock::now());
+        let mut next_poll = clock::now();
         loop {
-            let is_supported = self.features.active() >= CLUSTER_TIME;
             let own = self.guard.report();
             let is_stable =
                 self.guard.is_aligned() && own.time().since(own.began()) > CONVERGES_WITHIN;
-            // A new process does not know the feature version yet.
-            let may_have_era = is_supported || clock::now() < started + CONVERGES_WITHIN.to_std();
-            if clock::now() >= next_poll || (may_have_era && !is_stable) {
+            if clock::now() >= next_poll || !is_stable {
                 next_poll = clock::now() + INTERVAL;
                 let peers = self.transport.connected().into_iter();
                 join_all(peers.map(|peer| self.fetch_time(peer))).await;
             }
-            self.guard.review(is_supported);
+            self.guard.review();
             tokio::time::sleep(if is_stable { INTERVAL } else { FAST_INTERVAL }).await;
         }
     }

@@ -55,7 +55,7 @@ use super::stamper::{Stamp, Stamper};
 use super::waiters::Waiters;
 use crate::capacity::Shortage;
 use crate::clock::{self, ClockGuard};
-use crate::codec::{Encoding, Enveloped};
+use crate::codec::Enveloped;
 use crate::error::SubmitError;
 use crate::features::ActiveVersion;
 use crate::meta::{FirstLook, Hold, SharedMetaState};
@@ -87,7 +87,6 @@ pub(super) struct Actor {
     waiting: VecDeque<Submit>,
     entries: InflightEntries,
     proposals: Proposals,
-    version: ActiveVersion,
     metadata: SharedMetaState,
     first_look: FirstLook,
     expiry: Expiry,
@@ -110,7 +109,7 @@ impl Actor {
         transfers: mpsc::Receiver<TransferRequest>,
     ) -> Self {
         Self {
-            stamper: Stamper::new(replica.clone(), guard, version.clone()),
+            stamper: Stamper::new(replica.clone(), guard, version),
             repair: Repair::default(),
             replica,
             disk,
@@ -120,7 +119,6 @@ impl Actor {
             waiting: VecDeque::new(),
             entries: InflightEntries::new(),
             proposals,
-            version,
             metadata,
             first_look,
             expiry: Expiry::new(),
@@ -431,7 +429,7 @@ impl Actor {
         metrics::histogram!(metric_names::ENTRY_COMMANDS).record(entry.batch.commands.len() as f64);
         let sizes = entry.batch.commands.iter().map(|it| COMMAND_BYTES + it.content_bytes());
         let mut encoded = Vec::with_capacity(sizes.sum());
-        entry.encode_into(&mut encoded, Encoding::at(self.version.get()));
+        entry.encode_into(&mut encoded);
         let in_flight = self.proposals.begin();
         self.entries.begin();
         let tickets = waiters.tickets();

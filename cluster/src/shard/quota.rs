@@ -16,7 +16,6 @@ use tokio::sync::watch;
 
 use super::Submit;
 use crate::capacity::{Capacity, DefaultQuotas, Pressure, Shortage};
-use crate::features::{ActiveVersion, RELEASE_0_9};
 use crate::meta::Meta;
 use crate::raft::tenant_tally;
 use crate::storage::records::Records;
@@ -28,7 +27,6 @@ pub(crate) struct Quotas {
     records: Records,
     elsewhere: Mutex<RemoteUsage>,
     pub(super) capacity: Arc<Capacity>,
-    version: ActiveVersion,
 }
 
 /// Usage in shards that have no local replica.
@@ -57,15 +55,13 @@ impl Quotas {
         metadata: watch::Receiver<Arc<Meta>>,
         records: Records,
         capacity: Arc<Capacity>,
-        version: ActiveVersion,
     ) -> Self {
-        Self { metadata, records, elsewhere: Mutex::default(), capacity, version }
+        Self { metadata, records, elsewhere: Mutex::default(), capacity }
     }
 
-    /// The rules of default quotas, if the tenant's `quota` is one. Until every node reports its
-    /// storage, a default binds like any other quota.
+    /// The rules of default quotas, if the tenant's `quota` is one.
     pub(crate) fn defaults_of(&self, tenant: &str, quota: Quota) -> Option<Arc<DefaultQuotas>> {
-        let defaults = self.capacity.defaults().filter(|_| self.version.get() >= RELEASE_0_9)?;
+        let defaults = self.capacity.defaults()?;
         (defaults.tenants.get(tenant) == Some(&quota)).then_some(defaults)
     }
 

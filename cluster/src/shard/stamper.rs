@@ -11,14 +11,14 @@ use tokio::time::timeout;
 
 use crate::clock::{self, ClockGuard};
 use crate::error::SubmitError;
-use crate::features::{ActiveVersion, CLUSTER_TIME, RELEASE_0_10, RELEASE_0_11};
+use crate::features::ActiveVersion;
 use crate::raft::{Replica, TimeMark};
 
 /// How long a new leader may take to apply its log before it reports a step.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
 /// How long completed records are withheld after a gap while the shard cannot record steps. A
-/// cluster that was upgraded while stopped activates its feature version within this time.
+/// cluster whose data predates cluster time sets it within this time.
 const WITHHOLD_FOR: Duration = Duration::from_secs(30);
 
 /// The time of one entry.
@@ -31,8 +31,6 @@ pub(super) struct Stamp {
     lag: Millis,
     /// How far a majority of the nodes' wall clocks is certainly ahead of it.
     proven_lag: Millis,
-    /// The active feature version.
-    version: u16,
     /// Whether the shard has to learn of the reading even if there is no command.
     pub(super) is_urgent: bool,
 }
@@ -40,7 +38,7 @@ pub(super) struct Stamp {
 impl Stamp {
     pub(super) fn entry(self, mut commands: Vec<Command>) -> LogEntry {
         let mut directives = Vec::from_iter(self.reading.map(Directive::Clock));
-        if self.reading.is_some() && self.version >= RELEASE_0_10 {
+        if self.reading.is_some() {
             directives.push(Directive::CorrectAll);
             // Only the leader knows the clock from which a new journal gets its start.
             for command in &mut commands {
@@ -51,7 +49,7 @@ impl Stamp {
                 }
             }
         }
-        if self.reading.is_some() && self.version >= RELEASE_0_11 && self.lag > Millis::ZERO {
+        if self.reading.is_some() && self.lag > Millis::ZERO {
             directives.push(Directive::Lag(self.proven_lag));
         }
         LogEntry::new(Batch { at: self.at, order: None, commands }, directives)
@@ -75,8 +73,9 @@ impl Stamper {
     /// Stamps the next entry.
     ///
     /// # Errors
-    /// If the clock is not trusted, or this replica does not lead.
+    /// If the clock is not trusted, this replica does not lead, or the feature version is too old.
     pub(super) async fn stamp(&mut self) -> Result<Stamp, SubmitError> {
+        self.version.require_window()?;
         loop {
             let is_caught_up = self.replica.takes_proposals();
             let (mark, extension) = self.replica.applied_time();
@@ -90,11 +89,6 @@ impl Stamper {
                 return Err(SubmitError::ClockNotTrusted);
             }
             let shard_era = extension.clock.era();
-            let version = self.version.get();
-            if shard_era.is_some() && version < CLUSTER_TIME {
-                // This process has just started, and does not know which corrections are active.
-                return Err(SubmitError::NoLeader);
-            }
             let has_gap = now.at > mark.measured().plus(MAX_CLOCK_SKEW.times(2));
             let is_step = now.era != shard_era || (now.era.is_none() && has_gap);
             if is_step && !is_caught_up {
@@ -122,7 +116,6 @@ impl Stamper {
                 reading,
                 lag,
                 proven_lag,
-                version,
                 is_urgent: is_step && is_used && now.era.is_some(),
             });
         }

@@ -4,7 +4,7 @@ use protocol::CommandOutput;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::SubmitResult;
-use crate::codec::{Encoding, Enveloped};
+use crate::codec::Enveloped;
 use crate::error::SubmitError;
 use crate::raft::Ticket;
 use crate::transport::Reply;
@@ -16,8 +16,6 @@ pub(crate) enum Responder {
     /// The process that forwarded the command.
     Peer {
         reply: Reply,
-        /// The encoding that it used.
-        encoding: Encoding,
         /// Set if it is a follower that can answer by itself.
         ticket: Option<Ticket>,
     },
@@ -28,7 +26,7 @@ impl Responder {
     pub(crate) fn send(self, response: SubmitResult) {
         match self {
             Self::Local(caller) => drop(caller.send(response)),
-            Self::Peer { reply, encoding, .. } => reply.send(response.encode(encoding).into()),
+            Self::Peer { reply, .. } => reply.send(response.encode().into()),
         }
     }
 

@@ -30,8 +30,8 @@ mod due;
 mod flusher;
 mod install;
 mod keys;
-mod legacy;
 mod shard;
+mod shared_keyspace;
 mod store;
 mod usage;
 mod view;
@@ -156,10 +156,10 @@ impl Records {
         let (store, compactor) =
             Store::open(directory.clone(), tuning).map_err(failed("start compaction of", dir))?;
         let trees = match format {
-            Format::Fjall => legacy::migrate(&directory, &store)?,
+            Format::Fjall => shared_keyspace::migrate(&directory, &store)?,
             Format::Trees => store.recover().map_err(|error| start_error(dir, error))?,
         };
-        legacy::remove(dir).map_err(failed("remove the migrated files in", dir))?;
+        shared_keyspace::remove(dir).map_err(failed("remove the migrated files in", dir))?;
         Self::start(store, trees, Some(compactor), Flusher::start)
             .map_err(|error| start_error(dir, error))
     }

@@ -6,12 +6,11 @@ use protocol::untagged::{Batch, Record};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::backup::legacy;
+use crate::backup::untagged;
 use crate::capacity::StorageReport;
 use crate::health::queue::QueueReport;
 use crate::health::services::Passes;
 use crate::health::traffic::{Level, Offers};
-pub(crate) use crate::legacy as old;
 use crate::{backup, codec, control, raft, router, storage, transport};
 
 /// A storage or wire format.
@@ -61,7 +60,6 @@ pub fn formats() -> Vec<Format> {
     all.extend(raft::meta_formats());
     all.extend(router::formats());
     all.extend(control::formats());
-    all.push(Format::of::<crate::health::Report, { codec::HEALTH }>("health report"));
     all.push(Format::of::<(crate::health::Report, bool), { codec::HEALTH_WITH_PAUSES }>(
         "health report with pauses",
     ));
@@ -80,15 +78,15 @@ pub fn formats() -> Vec<Format> {
     all.push(storage::format());
     all.push(Format::of::<QueueReport, { codec::QUEUE_REPORT }>("indeterminate queue report"));
     all.push(transport::format());
-    all.push(Format::of::<legacy::Plain, { codec::BACKUP }>("what a backup holds"));
-    all.push(Format::of::<legacy::WithConstants, { codec::BACKUP_WITH_CONSTANTS }>(
+    all.push(Format::of::<untagged::Plain, { codec::BACKUP }>("what a backup holds"));
+    all.push(Format::of::<untagged::WithConstants, { codec::BACKUP_WITH_CONSTANTS }>(
         "backup with constants",
     ));
-    all.push(Format::of::<legacy::Extended, { codec::EXTENDED_BACKUP }>("extended backup"));
-    all.push(Format::of::<legacy::WithSets, { codec::BACKUP_WITH_SETS }>("backup with sets"));
+    all.push(Format::of::<untagged::Extended, { codec::EXTENDED_BACKUP }>("extended backup"));
+    all.push(Format::of::<untagged::WithSets, { codec::BACKUP_WITH_SETS }>("backup with sets"));
     all.push(Format::of::<storage::identity::ClusterId, { codec::CLUSTER_ID }>("cluster ID"));
-    all.push(Format::of::<legacy::WithAnnex, { codec::BACKUP_WITH_ANNEX }>("backup with annex"));
-    all.push(Format::of::<backup::LegacyIndex, { codec::BACKUP_INDEX }>("backup index"));
+    all.push(Format::of::<untagged::WithAnnex, { codec::BACKUP_WITH_ANNEX }>("backup with annex"));
+    all.push(Format::of::<backup::UntaggedIndex, { codec::BACKUP_INDEX }>("backup index"));
     all.push(Format::of::<raft::Entries, { codec::BACKUP_PART }>("backup part"));
     all.push(Format::of::<backup::JournalObject, { codec::BACKUP_JOURNAL }>("backup journal"));
     all.push(Format::of::<StorageReport, { codec::STORAGE_REPORT }>("storage report"));

@@ -10,10 +10,10 @@ use socket2::SockRef;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
+use super::Lane;
 use super::connection::{Connection, Protection};
 use super::handshake::HandshakeError;
 use super::tcp::Local;
-use super::{Lane, PeerHello};
 use crate::types::NodeId;
 use crate::types::address::Address;
 
@@ -45,8 +45,6 @@ pub(super) struct Connected {
     pub(super) addr: SocketAddr,
     /// What `addr` was resolved from.
     pub(super) address: Address,
-    /// The negotiated wire version.
-    pub(super) version: u16,
 }
 
 /// Why there is no connection to a peer.
@@ -152,12 +150,11 @@ impl Target<'_> {
                     let dial =
                         identity.dial(&mut connection, self.peer, lane, secret, guard, &**service);
                     match dial.await {
-                        Ok(PeerHello { version, .. }) => {
+                        Ok(_) => {
                             return Ok(Connected {
                                 stream: connection,
                                 addr: self.socket,
                                 address: self.address.clone(),
-                                version,
                             });
                         }
                         Err(HandshakeError::Spurned) if secret + 1 < identity.secrets() => {

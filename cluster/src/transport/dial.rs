@@ -26,7 +26,6 @@ use super::rpc::Opcode;
 use super::segments::Segments;
 use super::tcp::Local;
 use super::{CallError, Lane, OWN_KINDS, Request, deadline, pings};
-use crate::features::RELEASE_0_8;
 use crate::runtime::random;
 use crate::timings::{LOAD_MAX, PROBE_INTERVAL};
 use crate::types::NodeId;
@@ -254,7 +253,7 @@ impl Link {
 
     /// Sends requests and reads responses until the data connection ends.
     async fn converse(&self, connected: Connected, options: Options, local: &Local) -> Ending {
-        let Connected { stream, addr, address, version } = connected;
+        let Connected { stream, addr, address } = connected;
         let live = Arc::new(LiveConnection::new(address));
         if options.segment_limit.is_none() {
             pings::send_full_size(&live.data.outgoing);
@@ -268,10 +267,6 @@ impl Link {
 
         let accompany = async {
             self.until_distant_or_slow(&live, local).await;
-            // An older peer would take a second connection for a replacement of the first.
-            if version < RELEASE_0_8 {
-                return live.probe(self.peer, local).await;
-            }
             join(live.probe(self.peer, local), self.keep_control(&live, options, local)).await.0
         };
         let ending = tokio::select! {

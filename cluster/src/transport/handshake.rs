@@ -45,7 +45,7 @@ use super::{Lane, PeerHello, Refusal, Service};
 use crate::clock::{ClockGuard, PingRound};
 use crate::codec;
 use crate::config::{NodeConfig, RemoteConfig};
-use crate::features::ENCRYPTED_PEERS;
+use crate::features::{self, ENCRYPTED_PEERS};
 use crate::types::{ANY_SHARD_COUNT, NodeId};
 
 /// The handshake timeout. It allows for slow round trips to the most distant peer, and limits how
@@ -132,10 +132,10 @@ impl Identity {
         }
     }
 
-    /// Poses as the last release that had no anonymous TLS.
+    /// Poses as a release without anonymous TLS.
     #[cfg(test)]
     pub(super) fn of_earlier_release(self) -> Self {
-        Self { versions: Versions { newest: crate::features::RELEASE_0_12, ..SPOKEN }, ..self }
+        Self { versions: Versions { newest: ENCRYPTED_PEERS - 1, ..SPOKEN }, ..self }
     }
 
     pub(super) fn accept_any_shard_count(&self) {
@@ -369,10 +369,16 @@ fn called(id: NodeId) -> String {
     if id.is_gateway() { "a gateway".to_owned() } else { format!("node {id}") }
 }
 
-/// Runs the service's admission check.
+/// Runs the service's admission check, and refuses a peer below the window of versions.
+///
+/// Suppose that one node is upgraded too far, beside two old ones that still serve. It must not
+/// fence them as outdated, so a peer that the cluster's active version admits gets a plain refusal.
 fn admitted(hello: PeerHello, service: &dyn Service) -> Result<Admitted, String> {
     match service.admit(&hello) {
-        Ok(()) => Ok(Admitted { hello, outdated: None }),
+        Ok(()) => {
+            features::require_window(hello.version)?;
+            Ok(Admitted { hello, outdated: None })
+        }
         Err(reason) if service.is_outdated(&hello) => {
             Ok(Admitted { hello, outdated: Some(reason) })
         }

@@ -23,7 +23,7 @@ use self::connection::Connection;
 use super::{CallError, Delivery, Lane, Processes, Refusal, Request, Service, Transport, deadline};
 use crate::clock::ClockGuard;
 use crate::codec;
-use crate::features::RELEASE_0_9_OPERATIONS;
+use crate::features::PROCESS_IDS;
 #[cfg(feature = "testing")]
 use crate::testing::simulation::Machine;
 use crate::types::address::Address;
@@ -157,7 +157,7 @@ impl MemoryNetwork {
 
         let mut state = self.lock();
         let listener = ([127, 0, 0, 1], host.0 as u16).into();
-        let listener = (state.version(host) >= RELEASE_0_9_OPERATIONS).then_some(listener);
+        let listener = (state.version(host) >= PROCESS_IDS).then_some(listener);
         let processes = Arc::new(Processes::new(node, listener));
         state.last_member += 1;
         let member = Member {
@@ -370,6 +370,12 @@ impl Transport for MemoryTransport {
 
     fn processes(&self) -> &Processes {
         &self.processes
+    }
+
+    fn version_with(&self, peer: NodeId) -> Option<u16> {
+        // A host that poses as an old release must also send that release's reports.
+        let own = self.network.lock().version(self.host);
+        Some(self.processes.version_of(peer).map_or(own, |shared| shared.min(own)))
     }
 
     fn refusals(&self) -> Vec<Refusal> {

@@ -94,9 +94,9 @@ pub(super) struct Process {
     pub(super) id: u64,
     /// Breaks the tie if two processes reject each other: the one with the higher value stays.
     ///
-    /// Release 0.9.0 sends its uptime. Later releases add one [`RANK`], so that they win against an
-    /// old host that has missed an upgrade. They add a second rank once all peers have verified the
-    /// process's data directory, which a clone seldom achieves.
+    /// It is the uptime plus one [`RANK`], which wins against an old host that has missed upgrades
+    /// and sends only its uptime. A process adds a second rank once all peers have verified its
+    /// data directory, which a clone seldom achieves.
     pub(super) seniority: Duration,
     /// Whether any peer currently rejects the process.
     pub(super) is_rejected: bool,
@@ -106,7 +106,7 @@ pub(super) struct Process {
 
 /// What this process knows about both sides of one handshake.
 ///
-/// Gateways and releases before 0.9.0 present no [`Process`].
+/// Gateways and the oldest outdated clones present no [`Process`].
 pub(super) struct Meeting {
     /// What this process has presented.
     pub(super) own: Option<Process>,
@@ -188,7 +188,7 @@ struct State {
 
 /// The process that this node accepts for one peer.
 struct Accepted {
-    /// `None` if the process has presented no ID, because its release is older than 0.9.0.
+    /// `None` if the process has presented no ID, because its release is too old for that.
     id: Option<u64>,
     address: String,
     version: u16,

@@ -74,8 +74,6 @@ opcodes! {
     GetMetadata = 23,
     /// Forwards a metadata change to the meta group's leader.
     ChangeMetadata = 24,
-    /// Lists the tenants and operations with live records in a shard.
-    ListOperations = 26,
     /// Forwards a shard-wide command to the shard's leader.
     ShardCommand = 27,
     /// Returns one page of a shard's records for a backup.
@@ -206,7 +204,6 @@ impl Opcode {
                 | Self::GetPolicyChunk
                 | Self::Features
                 | Self::ChangeMetadata
-                | Self::ListOperations
                 | Self::RenameHeartbeat
                 | Self::ClusterId
                 | Self::FormerPeer
@@ -230,7 +227,6 @@ impl Opcode {
                 | Self::Read
                 | Self::ListIndeterminate
                 | Self::ChangeMetadata
-                | Self::ListOperations
                 | Self::RenameHeartbeat
                 | Self::LookUpName
                 | Self::Census

@@ -69,13 +69,6 @@ async fn shards_reject_claims_of_another_naming_but_keep_grants() {
     let response = super::response(b"done".to_vec());
     let complete = protocol::Command::Complete { name: name("held"), grant: held, response };
     assert_eq!(submit(node, complete).await.outcome, protocol::Outcome::Completed);
-    let deadline = Instant::now() + TIMEOUT;
-    let mut found = Vec::new();
-    for shard in 0..2 {
-        found.extend(cluster.node(1).operations(ShardId(shard), deadline).await.unwrap());
-    }
-    found.dedup();
-    assert_eq!(found, [("acme".to_owned(), "orders".to_owned())]);
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::backup::{Backup, BackupError, begin_restore, recover, take};
-use cluster::features::METADATA_EXTENSION;
+use cluster::features::OLDEST;
 use cluster::{Client, Clock, Readiness, SystemClock};
 use protocol::{Command, Outcome};
 use tempfile::TempDir;
@@ -80,8 +80,7 @@ async fn a_backup_of_a_cluster_without_a_majority_ends_with_the_reason() {
 #[tokio::test]
 async fn a_restore_replaces_constants_with_those_of_the_backup() {
     let init = async |node: &Client, byte| {
-        until("the feature version is active", || node.features().active >= METADATA_EXTENSION)
-            .await;
+        until("the feature version is active", || node.features().active >= OLDEST).await;
         node.constant_or_init("key", [byte; 32], Instant::now() + TIMEOUT).await.unwrap()
     };
     let lost = Cluster::started(1, 2).await;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use cluster::Client;
-use cluster::features::LEADER_QUERIES;
+use cluster::features::OLDEST;
 use futures_util::future::join_all;
 use protocol::{Command, Outcome, RecordName};
 
@@ -31,7 +31,7 @@ async fn found(node: &Client, terms: Option<Vec<u64>>) -> Vec<RecordName> {
 async fn a_search_returns_each_record_once_across_shards_and_pages() {
     let cluster = Cluster::started(3, 2).await;
     let node = cluster.node(0);
-    until("the feature version is active", || node.feature_version() >= LEADER_QUERIES).await;
+    until("the feature version is active", || node.feature_version() >= OLDEST).await;
     let terms =
         |number: u64| Vec::from_iter([2, 3].into_iter().filter(|it| number.is_multiple_of(*it)));
     let claims = (0..600).map(|number| async move {

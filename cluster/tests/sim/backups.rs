@@ -6,14 +6,14 @@ mod stage;
 
 use std::time::Duration;
 
-use cluster::features::{RELEASE_0_10, SUPPORTED};
+use cluster::features::SUPPORTED;
 use cluster::{NodeId, ShardId};
 use tokio::time::sleep;
 
 use self::location::Location;
 use self::stage::{Stage, status_of};
 use super::run::on_simulated_time;
-use super::world::{FIRST, SHARDS, id};
+use super::world::{FIRST, SHARDS};
 
 /// Several rounds of the backup, and an election.
 const A_WHILE: Duration = Duration::from_secs(12);
@@ -159,20 +159,12 @@ fn refusal_of_former_hosts_stops_only_them() {
 }
 
 #[test]
-fn cursor_of_the_previous_release_is_replaced_by_one_copy() {
-    play(RELEASE_0_10, async |stage| {
-        stage.overtake_unseen().await;
-        stage.backed_up().await;
-        sleep(A_WHILE).await;
-        stage.pay(10).await;
-        stage.backed_up().await;
-        assert!(stage.keys_hidden_by_backup().await > 0, "the cursor hides no key");
-
-        stage.kill(0).await;
-        stage.world.network.set_wire_version(id(0), SUPPORTED);
-        stage.start_all().await;
-        sleep(A_WHILE).await;
-        assert_eq!(stage.process(0).await.unwrap().1.feature_version(), SUPPORTED);
+fn cursor_without_a_proof_is_replaced_by_one_copy() {
+    play(SUPPORTED, async |stage| {
+        stage.lose_backed_up_keys(true).await;
+        stage.pay(90).await;
+        stage.location.remove_proofs();
+        stage.location.set_down(false);
         stage.assert_backup_is_whole().await;
 
         let whole = stage.status(0).await.bytes as usize;
@@ -181,15 +173,13 @@ fn cursor_of_the_previous_release_is_replaced_by_one_copy() {
 }
 
 #[test]
-fn refusal_outlasts_the_upgrade_of_a_backup_without_an_id() {
-    play(RELEASE_0_10, async |stage| {
-        stage.lose_backed_up_keys(false).await;
-        sleep(A_WHILE).await;
-        assert!(stage.status(0).await.error.unwrap().contains("that this cluster lacks"));
-
-        stage.world.network.set_wire_version(id(0), SUPPORTED);
-        stage.restart_all().await;
+fn refusal_of_a_backup_without_an_id_outlasts_restarts() {
+    play(SUPPORTED, async |stage| {
+        stage.lose_backed_up_keys(true).await;
+        stage.location.remove_proofs();
+        stage.location.set_down(false);
         assert!(stage.backed_up_or_stopped().await.is_stopped);
+
         stage.pay(90).await;
         stage.restart_all().await;
         assert!(stage.backed_up_or_stopped().await.is_stopped);

@@ -7,7 +7,7 @@ mod overrides;
 
 use std::time::Duration;
 
-use cluster::features::RELEASE_0_8;
+use cluster::features::PROCESS_IDS;
 use cluster::testing::simulation::Host;
 use cluster::{Client, NodeId, Readiness};
 use tokio::time::{Instant, sleep};
@@ -212,20 +212,9 @@ fn originals_that_a_second_cluster_has_rejected_stay_fenced_once_it_is_gone() {
 }
 
 #[test]
-fn peer_of_0_8_gets_no_serial_number_from_a_copy_that_another_peer_rejects() {
+fn copy_without_a_process_id_is_rejected() {
     play(
-        |world| world.first_version = RELEASE_0_8,
-        async |scene| {
-            let copies = scene.start_copies(&[2]).await;
-            scene.stays_undisturbed(&copies).await;
-        },
-    );
-}
-
-#[test]
-fn copy_that_runs_0_8_is_rejected() {
-    play(
-        |world| world.network.set_wire_version(copy_of(2), RELEASE_0_8),
+        |world| world.network.set_wire_version(copy_of(2), PROCESS_IDS - 1),
         async |scene| {
             let _copies = scene.start_copies(&[2]).await;
             scene.stays_undisturbed(&[]).await;

@@ -322,9 +322,7 @@ impl Nemesis {
         // Until then, leaders stamp entries with their wall clocks.
         let has_cluster_time = |node| {
             let process = self.world.process(node);
-            process.is_some_and(|(_, client)| {
-                client.feature_version() >= cluster::features::CLUSTER_TIME
-            })
+            process.is_some_and(|(_, client)| client.feature_version() >= cluster::features::OLDEST)
         };
         if !(0..NODES).all(has_cluster_time) {
             return false;

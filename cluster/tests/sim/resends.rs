@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cluster::features::RELEASE_0_5;
 use protocol::Fence;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -25,7 +24,7 @@ impl Users {
     /// Sends a request, and interferes while its gateway pauses between two attempts.
     pub(super) async fn resumed(&self, random: &mut StdRng) {
         let (name, node) = (self.new_name(KIND, ""), random.random_range(0..NODES));
-        if self.world.process(node).is_none_or(|it| it.1.feature_version() < RELEASE_0_5) {
+        if self.world.process(node).is_none() {
             return;
         }
         let request = self.send_request(node, name.clone(), 0, random.random());

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::Once;
 use std::time::Duration;
 
-use cluster::features::{BASELINE, SUPPORTED};
+use cluster::features::{OLDEST, SUPPORTED};
 use cluster::testing::simulation::take_steps;
 use futures_util::future::join_all;
 use rand::RngExt;
@@ -100,7 +100,7 @@ async fn run(
     let history = History::begin();
     let mut world = World::new(history.clone(), &mut generator(seed, 0));
     if seed.is_multiple_of(4) {
-        world.first_version = BASELINE + (seed / 4 % u64::from(SUPPORTED - BASELINE)) as u16;
+        world.first_version = OLDEST + (seed / 4 % u64::from(SUPPORTED - OLDEST)) as u16;
     }
     if seed >= FIRST_REGIONAL_SEED {
         world = world.spread(regional_round_trip_ms);

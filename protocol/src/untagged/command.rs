@@ -1,9 +1,9 @@
-//! Commands that change records, and their outcomes.
+//! Commands that change records.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Record, RecordPolicy, RequestDigest};
-use crate::command::{Grant, Replay, ShardCommand, ShardPosition};
+use crate::command::{Grant, ShardCommand, ShardPosition};
 use crate::machine::Directive;
 use crate::{Fence, HolderId, Millis, RecordName, StoredResponse, Timestamp, Token};
 
@@ -193,112 +193,4 @@ pub enum Verdict {
     Completed(StoredResponse),
     /// The request did not execute, so the key may be claimed again.
     Released,
-}
-
-/// A command's outcome and the shard position at which it was applied.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct CommandOutput {
-    /// The outcome of the command.
-    pub outcome: Outcome,
-    /// The shard's position after the command; the next copy of a claim carries it.
-    pub basis: ShardPosition,
-}
-
-/// The result of a command. Rejections are outcomes, not errors.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Outcome {
-    /// The claimant may execute the request.
-    Granted {
-        /// The proof that the holder must present in later commands.
-        grant: Grant,
-        /// The generation's ID: its first fence, shared by all its attempts.
-        generation: Fence,
-        /// 1 for the first grant of the generation, 2 for the first takeover, …
-        attempt_no: u32,
-        /// Shard time at which the lease ends.
-        lease_until: Timestamp,
-    },
-    /// Another holder is executing the request.
-    InProgress {
-        /// Shard time at which its lease ends.
-        lease_until: Timestamp,
-    },
-    /// The record was created by a request with a different fingerprint.
-    Reused {
-        /// The record's digest. If it uses different rules, the sender must recompute its own
-        /// digest with them before reporting key reuse.
-        stored: Box<RequestDigest>,
-    },
-    /// The record belongs to a different operation that shares the key space.
-    OtherOperation,
-    /// The claimant's own earlier grant has expired. The gateway sent nothing under it, so it
-    /// releases the grant.
-    Spent {
-        /// The expired grant.
-        grant: Grant,
-    },
-    /// The copy is too old to be admitted. Resend the claim with the position in this reply.
-    Superseded,
-    /// The claim's naming version differs from the shard's, because the sender's policy differs
-    /// from the cluster's.
-    OtherNaming {
-        /// The shard's naming version.
-        naming: u64,
-    },
-    /// The shard is being restored from a backup. The command had no effect.
-    Restoring,
-    /// The request may or may not have executed.
-    Indeterminate,
-    /// An operator just removed the record. The key becomes free in a few seconds.
-    Forgetting {
-        /// Shard time at which it will be free.
-        until: Timestamp,
-    },
-    /// The key has a stored outcome.
-    Replay(Box<Replay>),
-    /// The lease was renewed.
-    Renewed {
-        /// Shard time at which the lease ends.
-        lease_until: Timestamp,
-    },
-    /// The outcome was stored, by this command or an earlier duplicate.
-    Completed,
-    /// The grant was released.
-    Released,
-    /// The record is now indeterminate, or open to a takeover.
-    Unknown {
-        /// Whether another attempt may take over.
-        takeover: bool,
-    },
-    /// An operator's verdict is stored.
-    Resolved {
-        /// The fence allocated to the verdict.
-        fence: Fence,
-    },
-    /// The outcome was removed. Claims are told to retry for a few seconds, then the key is free.
-    Forgotten {
-        /// Shard time at which the key is free.
-        until: Timestamp,
-    },
-    /// The revision is stored; the first outcome is revision 0.
-    Revised {
-        /// The number of the newest revision.
-        revision: u32,
-    },
-    /// The grant is no longer current, or the record's state has changed. The command had no
-    /// effect.
-    Stale {
-        /// The current record, if any. A holder that lost its grant uses it to respond to its
-        /// client.
-        record: Option<Box<Record>>,
-    },
-    /// The record is in the wrong state, the drain period has not elapsed, or the revision limit is
-    /// reached. The command had no effect.
-    Conflict,
-    /// The import or restore was applied, by this command or an earlier duplicate.
-    Kept,
-    /// No time-based transition was due.
-    Nothing,
-    /// A time-based transition was applied.
-    Expired,
 }

@@ -15,30 +15,13 @@ mod new {
     pub(super) use crate::{annex::*, command::*, machine::*, record::*};
 }
 
-/// The untagged `Command` has no variant for this command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NoUntaggedForm;
-
 /// Returns the untagged form of `value`, or `None` if that form would lose a part of it.
 pub fn to_untagged<T, L>(value: &T) -> Option<L>
 where
     T: Clone + PartialEq + From<L>,
-    L: Clone + TryFrom<T>,
+    L: Clone + From<T>,
 {
-    L::try_from(value.clone()).ok().filter(|untagged| T::from(untagged.clone()) == *value)
-}
-
-impl new::Command {
-    /// Like [`to_untagged`], but drops the evidence of a release, on which no decision depends.
-    pub fn to_untagged(&self) -> Option<old::Command> {
-        let mut command = self.clone();
-        if let Self::Release { evidence, .. }
-        | Self::Resolve { verdict: new::Verdict::Released(evidence), .. } = &mut command
-        {
-            *evidence = ReleaseEvidence::Unstated;
-        }
-        to_untagged(&command)
-    }
+    Some(L::from(value.clone())).filter(|untagged| T::from(untagged.clone()) == *value)
 }
 
 /// Builds `Self` from the listed fields of `$from`, and from the other fields as they are written.
@@ -92,20 +75,11 @@ fn all<A, B: From<A>>(values: Vec<A>) -> Vec<B> {
 
 both_ways!(Tombstone: watermark, keep_until, history);
 both_ways!(RecordPolicy: retention, on_unknown, max_execution; expires_unknown);
-both_ways!(CommandOutput: outcome, basis);
 
 impl From<old::Verdict> for new::Verdict {
     fn from(it: old::Verdict) -> Self {
         variants!(it, old::Verdict => new::Verdict, [Completed(response)] {
             old::Verdict::Released => Self::Released(ReleaseEvidence::Unstated),
-        })
-    }
-}
-
-impl From<new::Verdict> for old::Verdict {
-    fn from(it: new::Verdict) -> Self {
-        variants!(it, new::Verdict => old::Verdict, [Completed(response)] {
-            new::Verdict::Released(_) => Self::Released,
         })
     }
 }
@@ -191,28 +165,12 @@ impl From<old::Claim> for new::Claim {
     }
 }
 
-impl From<new::Claim> for old::Claim {
-    fn from(it: new::Claim) -> Self {
-        let annex = old::Annex { terms: it.search_terms, quarantine: it.quarantine, trail: None };
-        let print = packed(it.print.into(), it.provisional, annex);
-        fields!(it => [name, operation, holder, seen, lease, terms, naming, token] print)
-    }
-}
-
 impl From<old::Import> for new::Import {
     fn from(it: old::Import) -> Self {
         fields!(it => [name, operation, terms, response, retain_until, token]
             search_terms: it.print.search_terms().to_vec(),
             print: it.print.into(),
         )
-    }
-}
-
-impl From<new::Import> for old::Import {
-    fn from(it: new::Import) -> Self {
-        let annex = old::Annex { terms: it.search_terms, quarantine: None, trail: None };
-        let print = packed(it.print.into(), false, annex);
-        fields!(it => [name, operation, terms, response, retain_until, token] print)
     }
 }
 
@@ -259,34 +217,6 @@ impl From<old::Command> for new::Command {
     }
 }
 
-impl TryFrom<new::Command> for old::Command {
-    type Error = NoUntaggedForm;
-
-    fn try_from(command: new::Command) -> Result<Self, NoUntaggedForm> {
-        Ok(variants!(command, new::Command => old::Command, [
-            Claim(claim), Renew { name, grant, lease }, Complete { name, grant, response },
-            Release { name, grant }, Resolve { name, fence, verdict, by, reason, force },
-            Forget { name, fence }, Revise { name, generation, operation, response },
-            Expire { name }
-        ] {
-            new::Command::Unknown { name, grant, cause, .. } => match cause {
-                Cause::Reported => Self::Unknown { name, grant },
-                _ => Self::unknown_because(name, grant, cause),
-            },
-            new::Command::Report { .. } | new::Command::Correct { .. } => return Err(NoUntaggedForm),
-            new::Command::Steer { .. } | new::Command::Postpone { .. } => return Err(NoUntaggedForm),
-            new::Command::Erase { name, generation } => Self::erase(name, generation),
-            new::Command::Withdraw { name, token } => Self::withdraw(name, token),
-            new::Command::NoteAnswer { .. } | new::Command::Miss { .. } => return Err(NoUntaggedForm),
-            new::Command::Listen { .. } => return Err(NoUntaggedForm),
-            new::Command::Import(it) => Self::Import(boxed(*it)),
-            new::Command::Restore { name, record } => {
-                Self::Restore { name, record: boxed(*record) }
-            }
-        }))
-    }
-}
-
 impl From<old::Batch> for new::Batch {
     fn from(it: old::Batch) -> Self {
         fields!(it => [at, order] commands: all(it.commands))
@@ -296,37 +226,5 @@ impl From<old::Batch> for new::Batch {
 impl From<old::LogEntry> for new::LogEntry {
     fn from(it: old::LogEntry) -> Self {
         fields!(it => [batch, directives])
-    }
-}
-
-impl From<old::Outcome> for new::Outcome {
-    fn from(outcome: old::Outcome) -> Self {
-        variants!(outcome, old::Outcome => new::Outcome, [
-            Granted { grant, generation, attempt_no, lease_until; journal },
-            InProgress { lease_until },
-            OtherOperation, Spent { grant }, Superseded, OtherNaming { naming }, Restoring,
-            Indeterminate, Forgetting { until }, Replay(replay), Renewed { lease_until },
-            Completed, Released, Unknown { takeover }, Resolved { fence }, Forgotten { until },
-            Revised { revision }, Conflict, Kept, Nothing, Expired
-        ] {
-            old::Outcome::Reused { stored } => Self::Reused { stored: boxed(*stored) },
-            old::Outcome::Stale { record } => Self::Stale { record: record.map(|it| boxed(*it)) },
-        })
-    }
-}
-
-impl From<new::Outcome> for old::Outcome {
-    fn from(outcome: new::Outcome) -> Self {
-        variants!(outcome, new::Outcome => old::Outcome, [
-            Granted { grant, generation, attempt_no, lease_until }, InProgress { lease_until },
-            OtherOperation, Spent { grant }, Superseded, OtherNaming { naming }, Restoring,
-            Indeterminate, Forgetting { until }, Replay(replay), Renewed { lease_until },
-            Completed, Released, Unknown { takeover }, Resolved { fence }, Forgotten { until },
-            Revised { revision }, Conflict, Kept, Nothing, Expired
-        ] {
-            new::Outcome::JournalRequired => Self::Indeterminate,
-            new::Outcome::Reused { stored } => Self::Reused { stored: boxed(*stored) },
-            new::Outcome::Stale { record } => Self::Stale { record: record.map(|it| boxed(*it)) },
-        })
     }
 }

@@ -10,7 +10,6 @@ use std::time::Instant;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use cluster::Acceptance;
-use cluster::features::RELEASE_0_6;
 use futures_util::{StreamExt, stream};
 use protocol::cause::Cause;
 use protocol::journal::{Replacement, is_database_id};
@@ -170,9 +169,6 @@ impl AcceptDatabaseBody {
         }
         if self.tenant.as_ref().is_some_and(|tenant| !(1..=255).contains(&tenant.len())) {
             return Err(Problem::invalid("\"tenant\" must be a tenant's name"));
-        }
-        if !api.backend.supports(RELEASE_0_6) {
-            return Err(Problem::unavailable("this needs every member to run 0.6.0 or later"));
         }
         Ok(())
     }

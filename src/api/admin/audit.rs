@@ -20,7 +20,7 @@ use crate::api::{Api, extract};
 use crate::auth::admin::Principal;
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::audit::{self, Entry};
+use crate::service::audit::Entry;
 use crate::service::backend::Store;
 
 const LIMIT_DEFAULT: usize = 50;
@@ -97,7 +97,7 @@ pub(in crate::api) async fn list_audit(
     let query: AuditQuery = extract::query(request.uri())?;
     query.tenant.iter().try_for_each(|tenant| admin.require_tenant(tenant))?;
     let scan = Scan::new(&api.backend, &query, &admin)?;
-    Ok(rendered(&match audit::active(api.backend.client()).await {
+    Ok(rendered(&match api.backend.client() {
         Some(client) => scan.run(client).await?,
         None => AuditPage::default(),
     }))

@@ -19,7 +19,7 @@ use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
 use crate::config::Role;
-use crate::problem::{Code, Executed, Problem};
+use crate::problem::Problem;
 use crate::service::submit;
 
 /// Commands in flight. They share one shard's mailbox with claims.
@@ -71,10 +71,7 @@ pub(in crate::api) async fn erase(
     }
     call.admin.require_tenant(&tenant)?;
     let cursor = after.as_deref().map(decode).transpose()?.unwrap_or_default();
-    let Some(page) = api.backend.scan_erasable(&tenant, cursor, call.deadline).await? else {
-        let detail = "erasing requires cluster feature version 6; upgrade every node and gateway";
-        return Err(Problem::new(Code::StateConflict, detail).with_executed(Executed::No));
-    };
+    let page = api.backend.scan_erasable(&tenant, cursor, call.deadline).await?;
     let (commands, unfinished, requests) = plan(page.records);
     let mut erased = commands.len() - requests;
     // The first step records that an erasure was made, even if it finds nothing.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use cluster::features::HEALING;
 use cluster::meta::Refusal;
 use cluster::{Client, HealingStatus, NodeId};
 use serde::{Deserialize, Serialize};
@@ -166,9 +165,6 @@ fn refused(refusal: Refusal) -> Problem {
         Refusal::Placement => conflict(
             "a shard would have no replica that may lead; undrain or add another node first".into(),
         ),
-        Refusal::State => conflict(format!(
-            "this needs feature version {HEALING}; finish upgrading every node and gateway"
-        )),
         other => conflict(other.to_string()),
     }
 }

@@ -202,9 +202,7 @@ async fn build_import(
         ClaimInput::new(content, outline_key).bound_to(record.binding()).in_context(context);
     let terms = matched.settings.record_policy();
     let mut print = input.request_digest(matched.settings);
-    if store.supports(cluster::features::RELEASE_0_11) {
-        input.note_escapes(&mut print);
-    }
+    input.note_escapes(&mut print);
     let import = Import {
         print,
         search_terms: Vec::new(),
@@ -217,7 +215,7 @@ async fn build_import(
     };
     // After a change of naming, no request would look for a new record under this name.
     let current = Qualifier::Naming(policy.naming_version());
-    Ok((import, store.qualified(current).filter(|_| !is_former).unwrap_or(store)))
+    Ok((import, if is_former { store } else { store.qualified(current) }))
 }
 
 /// Refuses a path that middleware would shorten to the route of a natural key.

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use cluster::features::{METADATA_EXTENSION, SHARD_SETS};
 use cluster::meta::{Change, Meta, NODES_MAX, PlacementError, Refusal, TopologyError};
 use cluster::{Address, NodeId};
 use serde::{Deserialize, Serialize};
@@ -251,7 +250,6 @@ async fn execute(
         let admin = &call.admin.name;
         tracing::info!(admin, change = change.describe(), addr, "topology change requested");
         let (base, deadline) = (metadata.version, call.deadline);
-        let sets_zone = matches!(change, Commit::SetZone(..));
         let changed = match (change, address.cloned()) {
             (Commit::Change(change), Some(address)) => {
                 api.backend.change_with_address(base, change, address, deadline).await
@@ -271,15 +269,6 @@ async fn execute(
             // A concurrent change won; retry once it has propagated.
             Err(Refusal::Stale(_)) if Instant::now() + POLL_INTERVAL < call.deadline => {
                 tokio::time::sleep(POLL_INTERVAL).await;
-            }
-            Err(Refusal::State) if address.is_some() => {
-                let (what, version) = match sets_zone {
-                    true => ("zones", SHARD_SETS),
-                    false => ("host names and address changes", METADATA_EXTENSION),
-                };
-                return Err(conflict(format!(
-                    "{what} need feature version {version}; finish upgrading every node and gateway"
-                )));
             }
             Err(refusal) => return Err(conflict(refusal.to_string())),
         }

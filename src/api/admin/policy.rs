@@ -240,11 +240,7 @@ pub(super) fn apply_problem(error: ApplyError) -> Problem {
         ApplyError::Unreadable(_)
         | ApplyError::Overtaken(_)
         | ApplyError::Busy(_)
-        | ApplyError::UpgradePending
-        | ApplyError::RestRoutesPending
         | ApplyError::SettingPending(..)
-        | ApplyError::NamingsPending(_)
-        | ApplyError::SetsPending
         | ApplyError::NoRequestKey
         | ApplyError::TooManyNamings(_)
         | ApplyError::UnreadableNamings(_)
@@ -262,9 +258,7 @@ pub(super) fn apply_problem(error: ApplyError) -> Problem {
         ApplyError::Sets(_) => {
             Problem::new(Code::StateConflict, detail).with_executed(Executed::No)
         }
-        ApplyError::ScanLimit | ApplyError::ShardUnavailable(_) | ApplyError::Audit(_) => {
-            Problem::unavailable(detail)
-        }
+        ApplyError::ShardUnavailable(_) | ApplyError::Audit(_) => Problem::unavailable(detail),
         ApplyError::Submit(error) => {
             let executed = match error.certainty() {
                 Certainty::Definite => Executed::No,

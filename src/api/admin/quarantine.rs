@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use cluster::features::{ENVELOPES, KEPT_PAYMENTS};
+use cluster::features::KEPT_PAYMENTS;
 use cluster::meta::{Change, ENDED_SCOPES_MAX, EndedScope, Quarantine, QuarantineEnd, Refusal};
 use futures_util::future::try_join_all;
 use protocol::Timestamp;
@@ -302,18 +302,12 @@ async fn end_whole(
     let epoch = quarantine.epoch;
     note(backend, quarantine, end, deadline).await?;
     tracing::info!(by = end.by, reason = end.reason, epoch, "quarantine ended");
-    let is_finished_later = backend.supports(ENVELOPES);
-    let until = if is_finished_later { Instant::now() + SHARD_TIMEOUT } else { deadline };
+    let until = Instant::now() + SHARD_TIMEOUT;
     let shards = backend.status().shards.into_iter().map(|it| it.shard);
     let order = ShardCommand::EndQuarantine { epoch };
-    match try_join_all(shards.map(|shard| backend.order(shard, order, until))).await {
-        Err(error) if !is_finished_later => {
-            let detail =
-                format!("{error}; some shards may still be in quarantine: repeat the call");
-            Err(Problem::unavailable(detail).with_executed(Executed::Unknown))
-        }
-        _ => Ok(()),
-    }
+    // The upkeep of the quarantine repeats the order for a shard that misses it.
+    drop(try_join_all(shards.map(|shard| backend.order(shard, order, until))).await);
+    Ok(())
 }
 
 /// Records who ended the quarantine, unless it has already ended.

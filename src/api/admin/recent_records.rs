@@ -24,9 +24,8 @@ pub(super) async fn list(
         Some(tenant) => Some([tenant.clone()].into()),
         None => admin.tenants(Role::Viewer).map(|it| it.into_iter().map(Into::into).collect()),
     };
-    let found = backend.recent_records(tenants, LIST_MAX, Instant::now() + SUBMIT_TIMEOUT).await?;
-    let unsupported = "\"recent\" needs feature version 8: finish the upgrade first";
-    let mut found = found.ok_or_else(|| Problem::invalid(unsupported))?;
+    let mut found =
+        backend.recent_records(tenants, LIST_MAX, Instant::now() + SUBMIT_TIMEOUT).await?;
     found.sort_by_key(|(_, record)| match record {
         Record::Live(generation) => Reverse(Some(generation.granted_at)),
         Record::Tombstone(_) => Reverse(None),

@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 
 use cluster::SearchPage;
 use cluster::failpoint::is_armed;
-use cluster::features::RELEASE_0_9_OPERATIONS;
 use protocol::{IdempotencyKey, Record, RecordName, Scope, Timestamp};
 
 use self::cursor::{Cursor, EARLY_MAX, Stage};
@@ -73,11 +72,7 @@ impl<'a> Search<'a> {
         let is_search = !needles.is_empty()
             || query.lists_unfinished()
             || ((query.status.is_some() || query.keeps_journal) && !query.recent);
-        (is_search && !query.is_limited_to_queue() && backend.stores_annex()).then_some(Self {
-            backend,
-            query,
-            needles,
-        })
+        (is_search && !query.is_limited_to_queue()).then_some(Self { backend, query, needles })
     }
 
     /// Returns up to `limit` matching records that `accepts` also accepts.
@@ -102,10 +97,10 @@ impl<'a> Search<'a> {
         limit: usize,
         mut accepts: impl FnMut(&RecordName, &Record) -> bool,
     ) -> Result<Page, Problem> {
-        // An earlier release could not continue from the cursor.
-        let is_supported = matches!(self.backend, Store::Cluster(..))
-            && self.backend.supports(RELEASE_0_9_OPERATIONS);
-        if !is_supported || self.query.after.is_some() || self.stages()[0] != Stage::Index {
+        if self.backend.client().is_none()
+            || self.query.after.is_some()
+            || self.stages()[0] != Stage::Index
+        {
             return self.run(limit, accepts).await;
         }
 

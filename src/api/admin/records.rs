@@ -10,7 +10,6 @@ use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cluster::IndeterminateRecord;
-use cluster::features::RELEASE_0_6;
 use futures_util::future::try_join_all;
 use protocol::cause::Cause;
 use protocol::decide::{RecordStatus, standing};
@@ -222,9 +221,6 @@ pub(in crate::api) async fn list(
     let (query, now): (ListQuery, _) = (extract::query(request.uri())?, api.backend.time());
     query.tenant.iter().try_for_each(|tenant| admin.require_tenant(tenant))?;
     let bounds = query.validate(now)?;
-    if query.status.is_some() && !query.recent && needles(&query).is_empty() {
-        require_full_scan(&api)?;
-    }
     let accepts = |name: &RecordName, record: &Record| {
         bounds.admits(record) && with_match(&api, &admin, &query, name, record, |_| ()).is_some()
     };
@@ -247,19 +243,6 @@ pub(in crate::api) async fn list(
         Vec::from_iter(records.map(|((_, it), target)| with_approval(&api, target, now, Some(it))));
     let records = try_join_all(records).await?.into_iter().flatten().collect();
     Ok(rendered(&List { records, next, has_all_keys }))
-}
-
-/// An earlier release scans only the records that are not indexed, which would hide all others.
-fn require_full_scan(api: &Api) -> Result<(), Problem> {
-    let has_index = api.policy.listed().any(|operation| operation.is_indexed());
-    if has_index && matches!(api.backend, Store::Cluster(..)) && !api.backend.supports(RELEASE_0_6)
-    {
-        return Err(Problem::unavailable(
-            "a search by \"status\" alone needs every member to run 0.6.0 or later, because an \
-             operation lists references",
-        ));
-    }
-    Ok(())
 }
 
 /// Passes a record's view to `then`, if the admin may see it and it passes the query's filters.

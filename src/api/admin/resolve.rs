@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use cluster::features::{RELEASE_0_5, RELEASE_0_6};
 use cluster::{Certainty, SubmitError};
 use protocol::command::Verdict;
 use protocol::decide::{Context, decide};
@@ -114,9 +113,6 @@ pub(in crate::api) async fn resolve(
         .await?;
     target.learn_operation(call.policy, &api.backend, call.deadline).await?;
     let corrects = verdict == "corrected";
-    if corrects && !api.backend.supports(RELEASE_0_5) {
-        return Err(Problem::unavailable("corrections need every member to run 0.5.0 or later"));
-    }
     let mut verdict = read_verdict(&verdict, response, new_key, &target)?;
     let (mut reason, mut requested_by) = (reason_of(&reason)?.to_owned(), None);
     let (action, response) = match &verdict {
@@ -229,25 +225,17 @@ async fn handover(
     ending: Ending,
     new_key: bool,
 ) -> Result<Handover, Problem> {
-    let usual = backend.handover(new_key);
-    if !backend.stores_lineage() {
-        return Ok(usual);
-    }
+    let usual = if new_key { Handover::NewKey } else { Handover::SameKey };
     let record = backend.read(&target.name, call.deadline).await?.record;
     let Some(Record::Live(generation)) = &record else { return Ok(usual) };
     match ending {
         Ending::Release => {
             // Only a new generation gets another derived key.
             let needs_generation = new_key && Details::of(&target.name, generation).is_key_derived;
-            let stays =
-                generation.may_have_steps() && !needs_generation && backend.supports(RELEASE_0_5);
+            let stays = generation.may_have_steps() && !needs_generation;
             Ok(if stays { Handover::Queued } else { usual })
         }
-        _ if backend.supports(RELEASE_0_6) => Ok(Handover::EndJournal { new_key }),
-        Ending::Abandonment if generation.journal.is_some() => Err(Problem::unavailable(
-            "a retry would continue an abandoned journal until every member runs 0.6.0 or later",
-        )),
-        Ending::Abandonment | Ending::Outcome => Ok(usual),
+        Ending::Abandonment | Ending::Outcome => Ok(Handover::EndJournal { new_key }),
     }
 }
 
@@ -257,9 +245,6 @@ async fn refuse_pending(
     call: &Call<'_>,
     target: &Target<'_>,
 ) -> Result<(), Problem> {
-    if !backend.stores_annex() {
-        return Ok(());
-    }
     let record = backend.read(&target.name, call.deadline).await?.record;
     let record = record.filter(|record| record.indeterminate_since().is_some());
     let trail = record.as_ref().and_then(|record| record.generation()?.trail());

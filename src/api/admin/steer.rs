@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use cluster::features::RELEASE_0_5;
 use protocol::decide::steerable;
 use protocol::journal::Stop;
 use protocol::steps::{DecisionStatus, Obstacle, Steering, StepDecision, StepVerdict};
@@ -233,9 +232,6 @@ impl<'a> Found<'a> {
     async fn read(api: &Api, call: &Call<'a>, id: &str) -> Result<Self, Problem> {
         let mut target = named(call.policy, from_id(id)?)?;
         call.admin.require_tenant(&target.scope.tenant)?;
-        if !api.backend.supports(RELEASE_0_5) {
-            return Err(Problem::unavailable("this needs every member to run 0.5.0 or later"));
-        }
         target.learn_operation(call.policy, &api.backend, call.deadline).await?;
         let found = api.backend.read(&target.name, call.deadline).await?;
         let missing = || Problem::new(Code::NotFound, "there is no record of this key");

@@ -355,7 +355,7 @@ pub(super) async fn submit(
     let name = command.name().clone();
     let decided = submit::command(store, command, deadline).await?;
     if matches!(decided.outcome, Outcome::Stale { .. } | Outcome::Conflict)
-        && let Some(store) = store.qualified(Qualifier::Naming(api.policy.naming_version()))
+        && let store = store.qualified(Qualifier::Naming(api.policy.naming_version()))
         && let Err(outdated @ SubmitError::ConfigMismatch) =
             Box::pin(store.submit(Command::Expire { name }, deadline)).await
     {

@@ -365,7 +365,7 @@ pub(super) async fn complete(api: Arc<Api>, call: Call) -> Result<Response, Prob
         steps: marker.as_deref().and_then(wire::report),
     };
     finished.read_marker(&api.backend, journal::marker(marker.as_deref())?, api.memory.clone());
-    let command = finished.command(&api.backend, api.memory.clone());
+    let command = finished.command(api.memory.clone());
     let decided = submit_outcome(&api, command, is_unverified, call.deadline).await?;
     api.lease_stats.completed(&grant.token);
     advise_on(&api, &finished, &decided.outcome);

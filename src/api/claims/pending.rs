@@ -96,7 +96,7 @@ pub(super) struct PendingClaim {
 
 impl PendingClaim {
     pub(super) fn new(backend: &Store, mut claim: Claim) -> Box<Self> {
-        claim.provisional = backend.withdraws_grants();
+        claim.provisional = true;
         Box::new(Self { backend: backend.clone(), claim, may_hold_grant: false })
     }
 

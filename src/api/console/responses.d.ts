@@ -562,10 +562,10 @@ type RoundTripView = {
 
 type RouteFinding = {
   code: string;
-  cost?: string;
-  manual?: string;
+  cost: string;
+  manual: string;
   meaning: string;
-  remedy?: string;
+  remedy: string;
   seen: string;
 };
 

@@ -3,7 +3,6 @@
 mod merge;
 mod overlaps;
 mod patch;
-mod screen;
 pub(in crate::cli) mod text;
 
 use std::io::{self, IsTerminal, Write};
@@ -13,14 +12,12 @@ use clap::Args;
 use serde_json::{Map, Value};
 
 use self::patch::Patch;
-use self::screen::screen;
 use super::{PATH, history, inspect};
 use crate::api::responses::{AdviceList, PolicyResponse};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::response::decode;
-use crate::config::Policy;
-use crate::service::policy::{difference, place};
+use crate::service::policy::difference;
 use crate::telemetry::text::printable;
 
 /// What the report cannot show. Its absence must not reassure anyone.
@@ -47,27 +44,16 @@ pub(super) struct AdviceArgs {
 
 pub(super) fn list(args: &AdviceArgs) -> Result<(), CliError> {
     let document = args.api.get(&format!("{PATH}/advice"), &Map::new())?;
-    let mut list: AdviceList = decode(&document)?;
-    let has_lines = list.advice.iter().any(|advice| advice.entry.lines.is_some());
-    let active = (has_lines || args.file.is_some()).then(|| active_text(&args.api)).transpose()?;
-
-    // This host may lack the files that the policy names.
-    let policy = active.as_ref().map(|text| Policy::parse_partially(&place(Path::new("")), text));
-    let withheld = screen(&mut list.advice, policy.as_ref());
+    let list: AdviceList = decode(&document)?;
+    let active = args.file.is_some().then(|| active_text(&args.api)).transpose()?;
     let file = args.file.as_deref().zip(active.as_deref());
     let change = file.map(|(file, active)| FileChange::new(file, active, &list));
     if args.api.json {
-        return print_json(document, &list, change.transpose()?);
+        return print_json(document, change.transpose()?);
     }
 
     let say = |text: &str| if args.diff { eprintln!("{text}") } else { println!("{text}") };
     say(&text::report(&list));
-    if withheld > 0 {
-        say(&format!(
-            "Lines or commands that this node has sent are not safe to copy, and were left out \
-             ({withheld}).\nUpgrade the node, or see docs/guides/advice.md#cures."
-        ));
-    }
     say(UNSEEN);
 
     let Some(FileChange { file, patch, warning }) = change.transpose()? else {
@@ -99,20 +85,8 @@ fn active_text(api: &ApiArgs) -> Result<String, CliError> {
     Ok(decode::<PolicyResponse<'_>>(&active)?.policy.to_owned())
 }
 
-/// Prints the node's document, with only those lines and commands that `list` has kept.
-fn print_json(
-    mut document: Value,
-    list: &AdviceList,
-    change: Option<FileChange>,
-) -> Result<(), CliError> {
-    let sent = document["advice"].as_array_mut().into_iter().flatten();
-    for (sent, kept) in sent.filter_map(Value::as_object_mut).zip(&list.advice) {
-        sent.insert("lines".to_owned(), kept.entry.lines.clone().into());
-        if kept.entry.commands.is_none() {
-            sent.remove("commands");
-        }
-    }
-
+/// Prints the node's document, with the diff if there is a file.
+fn print_json(mut document: Value, change: Option<FileChange>) -> Result<(), CliError> {
     if let Some(FileChange { patch, warning, .. }) = change {
         warning.iter().for_each(|warning| eprintln!("{warning}"));
         document["diff"] = patch.diff.into();

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use protocol::command::Verdict as Resolution;
+use protocol::lineage::Handover;
 use protocol::reconcile::Finding;
 use protocol::record::{Generation, State};
 use protocol::{Command, RecordName, ReleaseEvidence};
@@ -88,7 +89,7 @@ impl Rig<'_> {
             by: "oncegate:verify".to_owned(),
             reason: "decided by a lookup".to_owned(),
             force: true,
-            handover: self.cluster.store().handover(false),
+            handover: Handover::SameKey,
         };
         self.submit(command).await.map(|()| false)
     }

@@ -287,7 +287,7 @@ impl Rig<'_> {
     pub(super) async fn record(&self) -> Result<(RecordName, Generation), CliError> {
         let (store, missing) = (self.cluster.store(), || failed("the request has no record"));
         let records = store.recent_records(None, 16, self.deadline()).await.map_err(failed)?;
-        let records = records.into_iter().flatten();
+        let records = records.into_iter();
         let newest = records.max_by_key(|it| it.1.generation().map(|it| it.first_granted_at));
         let (name, _) = newest.ok_or_else(missing)?;
         let record = store.read(&name, self.deadline()).await.map_err(failed)?.record;

@@ -64,7 +64,6 @@ pub(super) fn forward(section: &Section<'_>) -> Option<ForwardAuth> {
         from: from?,
         tenant: tenant?,
         caller: caller?,
-        has_caller_list: section.is_list("caller"),
         cache: section.effective("cache", cache, Millis::new(0))?.value.to_std(),
         timeout: section.effective("timeout", timeout, Millis::from_secs(2))?.value.to_std(),
     })

@@ -33,8 +33,6 @@ pub(crate) struct JwtSettings {
     pub(crate) issuer: String,
     /// The values of which the `aud` claim must have one.
     pub(crate) audiences: Vec<String>,
-    /// Whether they are written as a list, which releases before 0.12.0 cannot read.
-    pub(crate) has_audience_list: bool,
     pub(crate) keys: JwtKeys,
     pub(crate) tenant: JwtTenant,
     /// Whether tokens with `token_use = "id"` are accepted.
@@ -77,8 +75,6 @@ pub(crate) struct SharedSecret {
     pub(crate) header: HeaderName,
     /// Its SHA-256, or several during a rotation.
     pub(crate) sha256: Vec<[u8; 32]>,
-    /// Whether they are written as a list, which releases before 0.10.0 cannot read.
-    pub(crate) is_list: bool,
 }
 
 impl JwtSettings {
@@ -124,8 +120,6 @@ pub(crate) struct ForwardAuth {
     pub(crate) from: Vec<CredentialSource>,
     pub(crate) tenant: ForwardTenant,
     pub(crate) caller: ForwardCaller,
-    /// Whether `caller` is written as a list, which releases before 0.8.0 cannot read.
-    pub(crate) has_caller_list: bool,
     pub(crate) cache: Duration,
     pub(crate) timeout: Duration,
 }
@@ -152,10 +146,6 @@ impl ForwardTarget {
             Self::Url(endpoint) => &endpoint.url,
             Self::Path(path) => path,
         }
-    }
-
-    pub(crate) fn is_path(&self) -> bool {
-        matches!(self, Self::Path(_))
     }
 }
 

@@ -301,14 +301,7 @@ pub(crate) fn identifies_alike(one: &Policy, other: &Policy) -> bool {
             skips_long_tokens,
         } = &policy.auth;
         let token = jwt.as_ref().map(|jwt| {
-            let JwtSettings {
-                issuer,
-                tenant,
-                audiences: _,
-                has_audience_list: _,
-                keys: _,
-                accepts_id_tokens: _,
-            } = jwt;
+            let JwtSettings { issuer, tenant, audiences: _, keys: _, accepts_id_tokens: _ } = jwt;
             (issuer, tenant)
         });
         let proxy = trusted_header.as_ref().map(|proxy| {

@@ -98,11 +98,6 @@ impl Source {
             _ => None,
         }
     }
-
-    /// Whether release 0.2.0 cannot read it.
-    pub(crate) fn is_after_0_2(&self) -> bool {
-        matches!(self, Self::Path(_)) || self.header() == Some(&HOST)
-    }
 }
 
 impl fmt::Display for Source {

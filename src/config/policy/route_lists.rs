@@ -9,7 +9,6 @@ use cluster::meta::POLICY_BYTES_MAX;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::config::TenantBlocks;
 use crate::config::syntax::section::Section;
 
 type Value<'a> = Spanned<DeValue<'a>>;
@@ -38,12 +37,6 @@ pub(crate) fn expand(root: &mut DeTable<'_>) -> bool {
     }
     *operations = expanded.into_iter().collect();
     budget < POLICY_BYTES_MAX
-}
-
-/// Whether a valid policy has a list of routes.
-pub(crate) fn are_used_in(text: &str) -> bool {
-    let text = TenantBlocks::without_tenants(text);
-    DeTable::parse(&text).is_ok_and(|mut root| expand(root.get_mut()))
 }
 
 /// Whether the operation comes from a list. Its span is then its entry, which follows `match`.

@@ -62,17 +62,13 @@ fn only_the_region_that_a_home_prefers_may_change() {
 }
 
 #[test]
-fn survive_defaults_to_region_and_needs_an_upgraded_cluster() {
+fn survive_defaults_to_region() {
     use cluster::meta::Survive;
-
-    use crate::config::policy::baseline::setting_after_0_2;
 
     let with = |value: &str| HOMES.replace("shards = 8", &format!("shards = 8, survive = {value}"));
     let mut confined = policy(&with("\"zone\"")).unwrap();
     assert_eq!([0, 1].map(|home| confined.homes[home].survive), [Survive::Zone, Survive::Region]);
     assert_refused(&with("\"rack\""), "wrong-value");
-    assert_eq!(setting_after_0_2(HOMES), None);
-    assert_eq!(setting_after_0_2(&with("\"region\"")).as_deref(), Some("homes.survive"));
 
     confined.place_homes(&policy(&HOMES.replace("eu-west", "moon")).unwrap().home_placements());
     assert_eq!((confined.homes[0].survive, &*confined.homes[0].prefer), (Survive::Region, "moon"));

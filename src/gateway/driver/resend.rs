@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use chrono::DateTime;
-use cluster::features::RELEASE_0_5;
 use http::HeaderMap;
 use http::header::{DATE, RETRY_AFTER};
 use protocol::execution::resend::{Input, Output, Resender, Schedule};
@@ -60,7 +59,7 @@ impl Job {
     /// Begins the first attempt. In the background, the scheduler times any further one.
     pub(super) fn resender(&mut self) -> (Resender, Vec<Output>) {
         if let Some(journal) = &mut self.claim.journal {
-            journal.limits_crashes = self.backend.supports(RELEASE_0_5);
+            journal.limits_crashes = true;
         }
         let resend_for = match self.claim.stored_request() {
             Some(_) => self.answer_within,

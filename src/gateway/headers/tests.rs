@@ -250,7 +250,6 @@ fn trusted_gateway_headers_are_not_forwarded() {
             secret: Some(crate::config::SharedSecret {
                 header: HeaderName::from_static("x-secret"),
                 sha256: vec![[0; 32]],
-                is_list: false,
             }),
             client_names: Vec::new(),
         }),

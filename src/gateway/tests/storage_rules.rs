@@ -104,8 +104,7 @@ async fn effects(caller: &Caller, settings: &str, reply: Reply) -> [Effect; 3] {
         attempt_no: 1,
         response: Some((response.body(()).unwrap().into_parts().0, Some(Bytes::from(reply.2)))),
     };
-    let middleware = match finished.command(&backend.store(), BodyMemory::new(BodyMemory::DEFAULT))
-    {
+    let middleware = match finished.command(BodyMemory::new(BodyMemory::DEFAULT)) {
         Command::Complete { .. } => Store,
         Command::Release { .. } => Release,
         _ => Unknown,

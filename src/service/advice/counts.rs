@@ -120,16 +120,6 @@ impl Counts {
         self.replayed_at = Some(SystemClock.wall());
     }
 
-    /// A process of 0.10.0 reports no times of outages, which may have lasted to its last request.
-    pub(super) fn date_outages(&mut self) {
-        if self.refusals.contains_key(Code::UpstreamUnreachable.name()) {
-            self.unreachable_at.get_or_insert(self.last_seen);
-        }
-        if self.refusals.contains_key(Code::ShardUnavailable.name()) {
-            self.unavailable_at.get_or_insert(self.last_seen);
-        }
-    }
-
     /// Whether this error is that of an outage, after which some process has served the route. A
     /// replay needs no API, so it shows nothing about that.
     pub(super) fn has_recovered_from(&self, code: &str) -> bool {

@@ -32,14 +32,11 @@ pub(crate) struct Finding {
     pub(crate) seen: String,
     /// `cost`, `remedy` and `manual` as one text. It names no route.
     pub(crate) meaning: String,
-    /// What this kind costs clients. Releases before 0.12.0 omit it, and the next two.
-    #[serde(default)]
+    /// What this kind costs clients.
     pub(crate) cost: String,
     /// What only the user can know, and what to do if it is so.
-    #[serde(default)]
     pub(crate) remedy: String,
     /// The page and the section of the manual that explain it.
-    #[serde(default)]
     pub(crate) manual: String,
 }
 

@@ -103,10 +103,9 @@ fn ranked(routes: &Routes, has_symptom: impl Fn(&Site) -> bool) -> Vec<(&Site, &
 pub(super) fn merge(routes: &mut Routes, values: &Values) -> bool {
     let mut has_counts = false;
     for json in values.keys().filter_map(|name| name.strip_prefix(REPORTED)) {
-        let Ok((site, mut counts)) = serde_json::from_str::<(Site, Counts)>(json) else { continue };
+        let Ok((site, counts)) = serde_json::from_str::<(Site, Counts)>(json) else { continue };
         has_counts = true;
         if !counts.is_empty() {
-            counts.date_outages();
             routes.entry(site).or_default().add(&counts);
         }
     }

@@ -17,8 +17,8 @@ const STUCK: &str = "Every retry gets that response until the key expires, so th
 
 const BY_HEADER: &str = "Idempotency-Outcome: retryable";
 
-/// Stands between the commands. Those of 0.10.0, which may mark the rows themselves, lack it.
-pub(crate) const CHOOSE_ROWS: &str = "# Look up each row in your API's records. Write the verdict \
+/// Stands between the commands.
+const CHOOSE_ROWS: &str = "# Look up each row in your API's records. Write the verdict \
     \"forgotten\" only if it never ran.";
 
 pub(super) fn entry(subject: Subject<'_>, symptom: &Symptom, seen: Evidence<'_>) -> Option<Entry> {

@@ -2,7 +2,7 @@
 //!
 //! Any stranger can cause a symptom, so a line must be safe whatever the traffic was. These two
 //! settings do not decide how a request is named, authenticated, stored or released. The CLI reads
-//! lines back into a [`Raise`], because nodes of 0.10.0 also send others.
+//! lines back into a [`Raise`], from which it makes a diff.
 
 use std::fmt;
 

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use cluster::Client;
-use cluster::features::METADATA_ANNEX;
 use cluster::meta::AuditId;
 use protocol::record::Retention;
 use protocol::{Millis, Timestamp};
@@ -67,9 +66,7 @@ impl Round<'_> {
     /// A restore activates policies that no process loads, so the versions may differ for long.
     fn may_run(&self) -> bool {
         let active = self.client.meta().borrow().policy.as_ref().map(|it| it.version);
-        active == Some(self.version)
-            && self.client.leads_metadata()
-            && self.client.feature_version() >= METADATA_ANNEX
+        active == Some(self.version) && self.client.leads_metadata()
     }
 
     /// `previous` is this process's last cutoff. The oldest entry stands in for the first.

@@ -1,11 +1,10 @@
 //! The calls that the double of the unit tests also serves. [`cluster::Client`] documents them.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::features::{FeatureStatus, PROVISIONAL_GRANTS, RECORD_ANNEX, RECORD_DETAILS};
+use cluster::features::FeatureStatus;
 use cluster::meta::{Change, Meta, Refusal};
 use cluster::stats::History;
 use cluster::{
@@ -115,13 +114,8 @@ calls! {
             decrypted(encryption, client.indeterminate_led(after, limit).await?)
         };
     async fn scan_erasable(tenant: &str, cursor: ScanCursor, deadline: Instant)
-        -> Submitted<Option<ScanPage>> =
-        async move {
-            if client.feature_version() < RECORD_DETAILS {
-                return Ok(None);
-            }
-            client.scan(tenant, cursor, deadline).await.map(Some)
-        };
+        -> Submitted<ScanPage> =
+        client.scan(tenant, cursor, deadline);
     async fn search(terms: Option<Vec<u64>>, after: Option<RecordName>, deadline: Instant)
         -> Submitted<SearchPage> =
         async move {
@@ -154,27 +148,9 @@ calls! {
     async fn order(shard: ShardId, order: ShardCommand, deadline: Instant)
         -> Submitted<ShardPosition> =
         client.order(shard, order, deadline);
-    async fn operations(shard: ShardId, deadline: Instant)
-        -> Submitted<BTreeSet<(String, String)>> =
-        client.operations(shard, deadline);
 }
 
 impl Store {
-    /// Whether every replica can store request details and causes.
-    pub(crate) fn stores_details(&self) -> bool {
-        self.supports(RECORD_DETAILS)
-    }
-
-    /// Whether every replica can store provisional grants and withdraw them.
-    pub(crate) fn withdraws_grants(&self) -> bool {
-        self.supports(PROVISIONAL_GRANTS)
-    }
-
-    /// Whether every replica can store search terms and the rest of the [annex](protocol::annex).
-    pub(crate) fn stores_annex(&self) -> bool {
-        self.supports(RECORD_ANNEX)
-    }
-
     /// The [`RecordName::log_id`] of `name` as it is stored.
     pub(crate) fn log_id(&self, name: &RecordName) -> String {
         self.stored_name(name).as_ref().unwrap_or(name).log_id()

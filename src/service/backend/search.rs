@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 use std::time::Instant;
 
-use cluster::features::RELEASE_0_6;
 use cluster::{SearchPage, SubmitError};
 use protocol::RecordName;
 
@@ -20,15 +19,14 @@ impl Store {
         self.decrypted(client.retried(client.shards().collect(), after, deadline).await?)
     }
 
-    /// See [`cluster::Client::with_statuses`]. Before [`RELEASE_0_6`], this scans only the records
-    /// that are not indexed, and returns them whatever their status.
+    /// See [`cluster::Client::with_statuses`]. The double of the unit tests ignores the statuses.
     pub(crate) async fn with_statuses(
         &self,
         statuses: RangeInclusive<u16>,
         after: Option<RecordName>,
         deadline: Instant,
     ) -> Result<SearchPage, SubmitError> {
-        match self.client().filter(|_| self.supports(RELEASE_0_6)) {
+        match self.client() {
             Some(records) => {
                 self.decrypted(records.with_statuses(statuses, after, deadline).await?)
             }

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::time::Instant;
 
-use cluster::features::RELEASE_0_5;
 use cluster::{Client, RecordLookup, SearchPage, ShardId, SubmitError};
 use protocol::RecordName;
 use protocol::stored::Sealed;
@@ -85,7 +84,6 @@ impl Store {
     }
 
     fn records(&self) -> Result<&Client, SubmitError> {
-        let client = self.client().filter(|_| self.supports(RELEASE_0_5));
-        client.ok_or(SubmitError::NoLeader)
+        self.client().ok_or(SubmitError::NoLeader)
     }
 }

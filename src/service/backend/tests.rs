@@ -4,7 +4,7 @@ mod faults;
 mod memory;
 mod worker;
 
-use cluster::features::{ENVELOPES, SUPPORTED};
+use cluster::features::SUPPORTED;
 use cluster::meta::{EndedScope, Quarantine};
 use cluster::{IndeterminateRecord, RecordLookup};
 use protocol::envelope::version_written;
@@ -54,8 +54,7 @@ impl MemoryShard {
         if self.feature_version < SUPPORTED {
             let needed =
                 version_written(|| serde_json::to_writer(std::io::sink(), &command).unwrap());
-            let is_old = needed == ENVELOPES && command.to_untagged().is_some();
-            assert!(is_old || needed <= self.feature_version, "too new: {command:?}");
+            assert!(needed <= self.feature_version, "too new: {command:?}");
         }
         self.index += 1;
         let batch = Batch { at, order: None, commands: vec![command] };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::features::RELEASE_0_13;
+use cluster::features::REQUEST_CONTEXT;
 use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderMap, HeaderName};
 use ring::digest::{self, SHA256};
@@ -46,7 +46,7 @@ impl Collector<'_> {
     /// member of the cluster could replay its response to anyone.
     pub(crate) async fn of_request(&self, headers: &HeaderMap) -> Result<Option<Context>, Problem> {
         let coverage = self.coverage();
-        if coverage == Coverage::Everything && !self.store.supports(RELEASE_0_13) {
+        if coverage == Coverage::Everything && !self.store.supports(REQUEST_CONTEXT) {
             return Err(Problem::unavailable(
                 "a key on a request without a credential needs every node and gateway to be \
                  upgraded; the request was not executed, retry later",
@@ -73,7 +73,7 @@ impl Collector<'_> {
     ) -> Result<Option<Context>, Problem> {
         // The sender of a webhook may sign each delivery anew, and send it by another way.
         let settings = self.route.settings;
-        if settings.is_webhook() || !self.store.supports(RELEASE_0_13) {
+        if settings.is_webhook() || !self.store.supports(REQUEST_CONTEXT) {
             return Ok(None);
         }
 

@@ -7,8 +7,8 @@
 use protocol::compact::hex::{self, Shape};
 
 use super::{
-    DERIVED_KEY, Details, FORMAT, GATEWAY, ID_BYTES_MAX, METHOD, PATH, REQUEST_ID, SAME_KEY,
-    SCOPED_KEY, VALUE_BYTES_MAX, put, put_text, truncated,
+    DERIVED_KEY, Details, FORMAT, ID_BYTES_MAX, METHOD, PATH, REQUEST_ID, SAME_KEY, SCOPED_KEY,
+    VALUE_BYTES_MAX, put_text, truncated,
 };
 
 const COMPACT: u8 = 0b0100_0000;
@@ -28,14 +28,15 @@ pub(super) struct Head<'a> {
 }
 
 impl Head<'_> {
-    /// Writes the format of earlier releases.
+    /// Writes the tagged format, which stored records may have.
+    #[cfg(test)]
     pub(super) fn put_tagged(&self, out: &mut Vec<u8>) {
         out.push(FORMAT);
         self.put_tagged_request(out);
         put_text(out, REQUEST_ID, self.request_id, ID_BYTES_MAX);
-        put_text(out, GATEWAY, self.gateway, ID_BYTES_MAX);
+        put_text(out, super::GATEWAY, self.gateway, ID_BYTES_MAX);
         if let Some(tag) = self.key_tag {
-            put(out, tag, &[]);
+            super::put(out, tag, &[]);
         }
     }
 

@@ -37,6 +37,10 @@ fn encode(method: &str, text: &str, references: usize, is_compact: bool) -> Vec<
     let references = &vec![Reference { name: text.to_owned(), field }; references];
     let key = text.parse().unwrap();
     let upstream_key = Some(UpstreamKey::Raw(&key));
+    let put_head: fn(&Head<'_>, &mut Vec<u8>) = match is_compact {
+        true => |head, out| head.put_compact(out),
+        false => |head, out| head.put_tagged(out),
+    };
     NewDetails {
         origin: &origin,
         content: &content,
@@ -44,9 +48,8 @@ fn encode(method: &str, text: &str, references: usize, is_compact: bool) -> Vec<
         references,
         protocol: Default::default(),
         hides_key: true,
-        is_compact,
     }
-    .encode(&RecordName::from_bytes(text.into()))
+    .encode_with(&RecordName::from_bytes(text.into()), put_head)
 }
 
 #[test]
@@ -122,7 +125,6 @@ fn reference_is_read_from_a_protobuf_message() {
         references: &[Reference { name: "proto:2".to_owned(), field }],
         protocol: Default::default(),
         hides_key: false,
-        is_compact: true,
     };
     assert!(details.encode(&name).ends_with(b"\x09\x07proto:2\x0a\x01o"));
 }

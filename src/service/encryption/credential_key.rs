@@ -6,7 +6,6 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use cluster::features::{METADATA_ANNEX, METADATA_EXTENSION};
 use cluster::meta::{Refusal, StoredConstant};
 use cluster::{Client, SubmitError};
 use protocol::execution::CLAIM_TIMEOUT;
@@ -42,11 +41,7 @@ impl Encryption {
         loop {
             let version = match client.stored_constant(NAME) {
                 (Some(stored), _) => return Ok(stored),
-                _ if is_refused => {
-                    return Err(
-                        "[auth.passthrough] requires every node and gateway to be upgraded",
-                    );
-                }
+                _ if is_refused => return Err(UNAVAILABLE),
                 // A process with the wrong key file would lock the others out.
                 _ if self.mismatch(self.policy).is_some() => return Err(UNAVAILABLE),
                 _ if Instant::now() >= deadline => return Err(UNAVAILABLE),
@@ -64,9 +59,7 @@ impl Encryption {
         deadline: Instant,
     ) -> Result<bool, SubmitError> {
         let value = rand::random();
-        // A new cluster skips these versions, so it waits to store the sealed form.
-        let is_upgrading = (METADATA_EXTENSION..METADATA_ANNEX).contains(&client.feature_version());
-        let Some(keys) = self.encrypting().filter(|_| !is_upgrading) else {
+        let Some(keys) = self.encrypting() else {
             return Ok(client.constant_or_init(NAME, value, deadline).await?.is_some());
         };
         let constant = (NAME, sealed(keys.primary(), &value));
@@ -77,9 +70,7 @@ impl Encryption {
     /// On the metadata leader, stores the key in the form that this process would write: sealed
     /// with its primary key, or plain under `decrypt_only`.
     pub(in crate::service) async fn reseal_credential_key(&self, client: &Client) {
-        let may_write = client.leads_metadata()
-            && client.feature_version() >= METADATA_ANNEX
-            && self.mismatch(self.policy).is_none();
+        let may_write = client.leads_metadata() && self.mismatch(self.policy).is_none();
         let Some(keys) = self.keyring().filter(|_| may_write) else { return };
         let (Some(stored), version) = client.stored_constant(NAME) else { return };
         let Ok(value) = self.open(&stored) else { return };

@@ -39,8 +39,7 @@ impl Encryption {
             Some(_) => Some(self.holder_of(client, renewal.name(), deadline).await?),
             None => None,
         };
-        let name =
-            holder.as_ref().unwrap_or(self).encrypt(&mut renewal, client.feature_version())?;
+        let name = holder.as_ref().unwrap_or(self).encrypt(&mut renewal)?;
         self.decrypt(&name, client.renew(renewal, deadline).await?)
     }
 
@@ -51,7 +50,7 @@ impl Encryption {
         deadline: Instant,
     ) -> Result<CommandOutput, SubmitError> {
         let original = is_compared(&command).then(|| command.clone());
-        let name = &self.encrypt(&mut command, client.feature_version())?;
+        let name = &self.encrypt(&mut command)?;
 
         let submit = || {
             let output = client.submit(command, deadline);

@@ -11,7 +11,6 @@ use super::{Call, Located, NamedRecord, Search, Subject};
 use crate::auth::tenant::unauthenticated;
 use crate::config::{Mode, Route, sub_account_of};
 use crate::problem::{Code, Problem};
-use crate::service::backend::Store;
 use crate::service::claim_input::HttpRequest;
 use crate::service::details::{Details, is_exact};
 
@@ -90,7 +89,7 @@ impl Search<'_> {
                 .map(Ok);
         }
         let store = match floor {
-            Some(floor) => qualified(self.store, Qualifier::FenceFloor(floor))?,
+            Some(floor) => self.store.qualified(Qualifier::FenceFloor(floor)),
             None => self.store.clone(),
         };
         Ok(current.map(|record| Located { record, store, subject, is_former: false }))
@@ -309,7 +308,7 @@ impl Search<'_> {
                 || self.may_take_over(found, current.as_ref(), &subject).await?);
         let floor = floor.unwrap_or(Fence::new(0, 0));
         let qualifier = Qualifier::FormerName { boundary: found.boundary(), takeover, floor };
-        let store = qualified(&self.store.under_policy(&found.policy), qualifier)?;
+        let store = self.store.under_policy(&found.policy).qualified(qualifier);
         let is_foreign = self.is_foreign(found, set.as_deref()).await?;
         let record = NamedRecord { is_foreign, ..found.record.in_set(set.as_deref()) };
         Ok(Located { record, store, subject, is_former: true })
@@ -353,9 +352,4 @@ fn refuse_if_shared(found: &Candidate, current: Option<&NamedRecord>) -> Result<
     let detail = "this key was used at a path that did not tell callers apart, so its response \
                   is withheld; if this is a retry, the request may have been executed";
     if is_shared { Err(Problem::new(Code::KeyReused, detail).may_have_executed()) } else { Ok(()) }
-}
-
-fn qualified(store: &Store, qualifier: Qualifier) -> Result<Store, Problem> {
-    let unsupported = || Problem::unavailable("this backend does not support former namings");
-    store.qualified(qualifier).ok_or_else(unsupported)
 }

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cluster::features::{ENVELOPES, FORMER_NAMINGS, LARGE_POLICIES, REST_ROUTES, SHARD_SETS};
 use cluster::meta::{
-    Change, FORMER_NAMINGS_BYTES_MAX, FormerNamings, INLINE_POLICY_BYTES_MAX, Meta, PolicyDocument,
-    PolicyTerms, Refusal, SetError, SetPlan, ShardSet,
+    Change, FORMER_NAMINGS_BYTES_MAX, FormerNamings, Meta, PolicyDocument, PolicyTerms, Refusal,
+    SetError, SetPlan, ShardSet,
 };
 use cluster::{CensusGroup, Client, SubmitError};
 use protocol::Millis;
@@ -16,15 +15,15 @@ use thiserror::Error;
 use tokio::time::timeout;
 
 use super::audit::{self, Purpose};
-use super::barrier::{self, Namings, STEP, commit};
+use super::barrier::{Namings, STEP, commit};
 use super::census::{Census, Raise};
 use super::document::{is_staged, pin_meaning, place};
 use super::plan::Plan;
 use super::progress::NamingProgress;
-use super::upgrade::{has_feature, keep_compatible, refuse_live_keys};
+use super::upgrade::refuse_newer_settings;
 use super::{drain, revival, sets, since_backup, suspensions};
 use crate::config::naming::RULES_MAX;
-use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Severity};
+use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy};
 use crate::net::offload;
 use crate::service::audit::AuditError;
 use crate::service::backend::{Store, latest_metadata};
@@ -144,12 +143,6 @@ pub(crate) enum ApplyError {
          --abandon-old-names, which also gives up renamed live keys"
     )]
     RestoredCallers(String),
-    /// Live keys would be renamed, and some members cannot look up former names.
-    #[error(
-        "keys of {0} are live, and keeping their names requires cluster feature version \
-         {FORMER_NAMINGS}; upgrade every node and gateway, or pass --abandon-old-names"
-    )]
-    NamingsPending(String),
     /// The change would exceed a limit on former namings. The text says which count towards it.
     #[error(
         "at most {RULES_MAX} former namings of operations and {mebibytes} MiB of them in all can \
@@ -169,18 +162,6 @@ pub(crate) enum ApplyError {
          revoke an API key meanwhile, apply a policy that only removes that key"
     )]
     ShardUnavailable(SubmitError),
-    /// Some members could not store a policy of this size.
-    #[error(
-        "a policy above {INLINE_POLICY_BYTES_MAX} bytes requires cluster feature version \
-         {LARGE_POLICIES}; upgrade every node and gateway, and see `oncegate cluster status`"
-    )]
-    UpgradePending,
-    /// Some members would read `{*name}` as one segment.
-    #[error(
-        "a route with \"{{*name}}\" requires cluster feature version {REST_ROUTES}; upgrade every \
-         node and gateway, or write \"{{name}}\" to match one segment"
-    )]
-    RestRoutesPending,
     /// Some members would ignore the whole policy because of this setting.
     #[error(
         "the setting {0} requires cluster feature version {1}; upgrade every node and gateway, or \
@@ -190,24 +171,12 @@ pub(crate) enum ApplyError {
     /// The policy adds `resume_for`, and this process has no key.
     #[error("{}", crate::service::encryption::NO_REQUEST_KEY)]
     NoRequestKey,
-    /// Some members could not follow a change of the shard sets.
-    #[error(
-        "changing homes or shard counts requires cluster feature version {SHARD_SETS}; upgrade \
-         every node and gateway, and see `oncegate cluster status`"
-    )]
-    SetsPending,
     /// The shard sets cannot be changed.
     #[error("{0}; nothing was changed")]
     Sets(#[from] SetError),
     /// The active policy has no such home.
     #[error("the active policy has no home {0:?}")]
     UnknownHome(String),
-    /// A shard cannot list the operations that have live keys.
-    #[error(
-        "a shard has too many distinct tenants and operations to check for renamed keys, or is \
-         overloaded; retry, or pass --abandon-old-names to skip the check"
-    )]
-    ScanLimit,
     /// The audit entry was not committed.
     #[error(transparent)]
     Audit(#[from] AuditError),
@@ -221,11 +190,7 @@ impl ApplyError {
     pub(crate) fn is_transient(&self) -> bool {
         matches!(
             self,
-            Self::NamingsPending(_)
-                | Self::UpgradePending
-                | Self::RestRoutesPending
-                | Self::SettingPending(..)
-                | Self::SetsPending
+            Self::SettingPending(..)
                 | Self::Overtaken(_)
                 | Self::Busy(_)
                 | Self::ShardUnavailable(_)
@@ -294,23 +259,18 @@ pub(crate) async fn apply(
     if let Some(active) = metadata.policy.as_ref().filter(|it| !abandons && !is_staged(it)) {
         plan = Box::pin(since_backup::refuse_loss(backend, active, plan)).await?;
     }
-    if let Some(next) = &mut plan.next {
-        keep_compatible(backend, next, &plan.policy, &mut plan.report.warnings).await?;
+    if let Some(next) = &plan.next {
+        refuse_newer_settings(backend, &next.text, &plan.policy).await?;
     }
     require_request_key(backend, &plan.policy, metadata.policy.as_ref())?;
     let sets = match backend.client() {
         Some(_) if plan.next.is_none() => SetPlan::default(),
-        Some(client) => {
-            sets::plan(backend, client, &mut plan, restored.as_deref(), &place(&folder)).await?
-        }
+        Some(client) => sets::plan(client, &mut plan, restored.as_deref(), &place(&folder))?,
         None => plan
             .policy
             .keeps_homes(&place(&folder), &metadata.homes)
             .map(|()| SetPlan::default())?,
     };
-    let keeps_any = plan.history.namings.iter().any(|naming| !naming.is_empty());
-    let is_supported = backend.features().active >= FORMER_NAMINGS
-        || (keeps_any && plan.needs_barrier && has_feature(backend, FORMER_NAMINGS).await);
     let version = plan.report.version + u64::from(plan.next.is_some());
     let changes = !check && (plan.next.is_some() || abandons);
     if changes {
@@ -318,20 +278,19 @@ pub(crate) async fn apply(
     }
     let entry = audit::describe(entry, version, &plan.report);
     let entry = entry.begin(backend.client().filter(|_| changes)).await?;
-    let result = match backend.client().filter(|_| is_supported) {
+    let result = match backend.client() {
         Some(client) => {
             let steps =
                 Steps { backend, client, metadata: &metadata, stored, sets, folder: &folder };
             Box::pin(steps.run(plan, check)).await
         }
-        None if is_restore && keeps_any => Err(ApplyError::NamingsPending("the backup".to_owned())),
-        None => Box::pin(apply_without_namings(backend, &metadata, plan, check, &folder)).await,
+        None => commit_alone(backend, &metadata, plan, check).await,
     };
     entry.finish(audit::ending(&result)).await;
     result
 }
 
-/// A change in a cluster that keeps former namings.
+/// The steps of a change in a cluster.
 struct Steps<'a> {
     backend: &'a Store,
     client: &'a Client,
@@ -408,7 +367,6 @@ impl Steps<'_> {
         let (backend, base) = (self.backend, self.metadata.version);
         if plan.may_defer_barrier
             && !self.sets.switches_sets()
-            && self.client.feature_version() >= ENVELOPES
             && self.client.align_fences(Instant::now() + STEP).await.is_err()
         {
             plan.defer_barrier();
@@ -443,35 +401,17 @@ fn namings(plan: &Plan) -> FormerNamings {
     FormerNamings::new(plan.history.encode(), progress.encode())
 }
 
-/// Applies a policy in a cluster that cannot keep former namings. No live key may be renamed.
-async fn apply_without_namings(
+/// Commits only the policy. The double of the unit tests has no shards, and no former namings.
+async fn commit_alone(
     backend: &Store,
     metadata: &Meta,
     mut plan: Plan,
     check: bool,
-    folder: &Path,
 ) -> Result<ApplyReport, ApplyError> {
-    let Some(next) = plan.next.take() else { return Ok(plan.report) };
-    if plan.naming().is_some_and(|it| !it.raised.is_empty()) {
-        let message = format!(
-            "existing records keep their retention, because raising it requires cluster feature \
-             version {FORMER_NAMINGS}"
-        );
-        let warning = Diagnostic::of_file(&place(folder), "retention-not-raised", message);
-        plan.report.warnings.push(Diagnostic { severity: Severity::Warning, ..warning });
-    }
-    refuse_live_keys(backend, &plan).await?;
-    if check {
-        return Ok(plan.report);
-    }
-    if plan.report.renames || (plan.needs_barrier && plan.replaced.is_none()) {
-        // Behind the barrier no claim is granted under an old name, so none can be missed.
-        let recheck = async { refuse_live_keys(backend, &plan).await.map(|()| None) };
-        barrier::activate(backend, metadata, next, recheck).await?;
-    } else {
+    if let Some(next) = plan.next.take().filter(|_| !check) {
         commit(backend, metadata.version, Change::Policy(next), None).await?;
+        plan.report.version += 1;
     }
-    plan.report.version += 1;
     Ok(plan.report)
 }
 

@@ -3,18 +3,16 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use cluster::Client;
-use cluster::features::SHARD_SETS;
 use cluster::meta::{
     FormerNamings, Meta, PolicyDocument, Refusal, SetPlan, SetSpec, SetState, ShardSet,
 };
+use cluster::{Client, SubmitError};
 use protocol::Fence;
 
 use super::ApplyError;
 use super::barrier::{self, Namings, STEP};
 use super::document::is_staged;
 use super::plan::Plan;
-use super::upgrade::has_feature;
 use crate::config::{Diagnostic, HomeSettings, Severity};
 use crate::service::backend::{Store, latest_metadata, metadata_at_least};
 
@@ -23,8 +21,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Plans the sets for the homes of `plan`'s policy, or those of a backup. A home is resized only if
 /// its `shards` changes, so that an unrelated change does not undo a `cluster reshard`.
-pub(super) async fn plan(
-    backend: &Store,
+pub(super) fn plan(
     client: &Client,
     plan: &mut Plan,
     restored: Option<&[ShardSet]>,
@@ -50,9 +47,6 @@ pub(super) async fn plan(
         Some(sets) => client.plan_restored_sets(&specs, sets),
         None => client.plan_sets(&specs),
     }?;
-    if sets.is_change() && !has_feature(backend, SHARD_SETS).await {
-        return Err(ApplyError::SetsPending);
-    }
     plan.needs_barrier |= sets.switches_sets();
     plan.report.renames |= sets.switches_sets();
     Ok(sets)
@@ -78,7 +72,7 @@ pub(crate) async fn reshard(
     shards: u16,
     author: String,
 ) -> Result<u64, ApplyError> {
-    let client = backend.client().ok_or(ApplyError::SetsPending)?;
+    let client = backend.client().ok_or(SubmitError::NoLeader)?;
     latest_metadata(backend, Instant::now() + STEP).await?;
     let (metadata, namings, sets) = client.naming_state();
     let active = metadata.policy.as_ref().filter(|policy| !is_staged(policy));
@@ -91,9 +85,6 @@ pub(crate) async fn reshard(
     let plan = client.plan_sets(&specs)?;
     if !plan.is_change() {
         return Ok(active.version);
-    }
-    if !has_feature(backend, SHARD_SETS).await {
-        return Err(ApplyError::SetsPending);
     }
     let next = PolicyDocument { author, ..active.clone() };
     switch(backend, client, &metadata, next, &plan, |_| namings).await?;

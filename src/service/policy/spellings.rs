@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use cluster::features::{BASELINE, RELEASE_0_5, RELEASE_0_6, RELEASE_0_13};
+use cluster::features::{OLDEST, REQUEST_CONTEXT};
 use cluster::meta::FormerNamings;
 use cluster::{CensusGroup, Client};
 use protocol::Millis;
@@ -50,9 +50,8 @@ const NEW_CLUSTER: Millis = Millis::from_secs(120);
 fn is_due(client: &Client) -> bool {
     let (metadata, stored) = client.former_namings();
     let is_current = match client.feature_version() {
-        RELEASE_0_13.. => NamingHistory::verifies_long_tokens(&stored.document),
-        RELEASE_0_6.. => NamingHistory::is_ranked(&stored.document),
-        RELEASE_0_5 => NamingHistory::is_merged(&stored.document),
+        REQUEST_CONTEXT.. => NamingHistory::verifies_long_tokens(&stored.document),
+        OLDEST.. => NamingHistory::is_ranked(&stored.document),
         _ => true,
     };
     !is_current && metadata.policy.as_ref().is_some_and(|it| !is_staged(it))
@@ -84,11 +83,7 @@ pub(super) async fn before_first_policy(client: &Client) {
     let is_forming = || {
         let (metadata, stored) = client.former_namings();
         let first = metadata.policy.as_ref().filter(|it| it.version == 1);
-        // An earlier release has activated its own version, and served. Waiting for the upgrade's
-        // version would interrupt that.
-        let is_upgrading = (BASELINE + 1..RELEASE_0_5).contains(&client.feature_version());
-        !is_upgrading
-            && first.is_some_and(|it| store.wall().since(it.at) < NEW_CLUSTER)
+        first.is_some_and(|it| store.wall().since(it.at) < NEW_CLUSTER)
             && !NamingHistory::is_merged(&stored.document)
             && store.features().waiting_for().is_empty()
     };
@@ -113,8 +108,7 @@ pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Resul
     let mut planned = NamingHistory::decode(&stored.document)
         .map_err(|error| ApplyError::UnreadableNamings(error.to_string()))?;
     let earlier = planned.clone();
-    let version = client.feature_version();
-    let (ranks, verifies) = (version >= RELEASE_0_6, version >= RELEASE_0_13);
+    let verifies = client.feature_version() >= REQUEST_CONTEXT;
     let (copy, folder) = (active.clone(), folder.to_owned());
     let plan = offload::run_unqueued(copy.text.len() + stored.document.len(), move || {
         let policy = read_rules(&copy, &stored.document, &folder)?;
@@ -125,7 +119,7 @@ pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Resul
             planned.keep_every_operation(&policy, &copy);
         }
         planned.merged_at.get_or_insert(NO_BOUNDARY);
-        planned.ranked_at = ranks.then_some(NO_BOUNDARY);
+        planned.ranked_at = Some(NO_BOUNDARY);
         planned.long_tokens_at = verifies.then_some(NO_BOUNDARY);
         Ok((policy.with_former_namings(&planned.encode(), &place(&folder)), planned))
     });
@@ -143,7 +137,7 @@ pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Resul
         let boundary = client.align_fences(Instant::now() + STEP).await?;
         let mut history = planned.clone();
         history.merged_at = earlier.merged_at.or(Some(boundary));
-        history.ranked_at = earlier.ranked_at.or(ranks.then_some(boundary));
+        history.ranked_at = earlier.ranked_at.or(Some(boundary));
         history.long_tokens_at = verifies.then_some(boundary);
         // Claims wait during this second count, so only an empty cluster takes it.
         let is_empty = !has_records.load(Ordering::Relaxed);

@@ -3,7 +3,6 @@ use std::path::Path;
 use super::diff::difference;
 use crate::config::Policy;
 use crate::config::naming::{Barrier, PolicyChange};
-use crate::config::policy::route_lists;
 
 fn policy(text: &str) -> Policy {
     Policy::parse(Path::new("policy.toml"), text).expect("the test's policy is right").0
@@ -65,5 +64,4 @@ fn moving_routes_into_a_list_changes_nothing() {
     assert_eq!(settings(old), settings(new));
     let barrier = PolicyChange { old, new }.record(&Default::default(), &mut Default::default());
     assert_eq!(barrier, Barrier::Unneeded);
-    assert!(route_lists::are_used_in(&listed) && !route_lists::are_used_in(&apart));
 }

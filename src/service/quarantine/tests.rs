@@ -131,14 +131,3 @@ async fn ending_covers_only_its_tenant_and_operation() {
     worker.identity.tenant = "b".into();
     assert_eq!(verdict(&worker, "plain", "k").await, "blocked");
 }
-
-#[tokio::test]
-async fn cluster_of_version_7_holds_keys_with_its_own_rule() {
-    let (worker, _) = restored();
-    worker.backend.set_feature_version(cluster::features::RECORD_ANNEX);
-    let located = worker.locate("plain", "k").await.unwrap();
-    assert_eq!(verdict(&worker, "plain", "k").await, "blocked");
-    let record = worker.backend.look_up(&located.record.name).unwrap().record.unwrap();
-    let held = record.generation().unwrap();
-    assert!(held.is_held() && !held.trail().is_some_and(|it| it.outlasts_quarantine));
-}

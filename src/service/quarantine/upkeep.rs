@@ -18,7 +18,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::features::ENVELOPES;
 use cluster::meta::{Change, EndedScope, QuarantineEnd};
 use cluster::{Client, IndeterminateRecord, ShardId, SubmitError};
 use futures_util::future::{join_all, try_join_all};
@@ -108,9 +107,7 @@ async fn end_when_due(client: &Client, policy: &Policy, epoch: u8) -> Result<(),
     let now = client.cluster_time().earliest();
     let is_due = |it: &Outlook| it.ends_at.is_some_and(|end| end <= now);
     let has_work = remaining.is_empty() || remaining.iter().any(is_due);
-    // Before `ENVELOPES`, a node could run a release that mistakes an automatic ending for an
-    // operator's, and so releases the held keys.
-    if !has_work || !client.leads_metadata() || client.feature_version() < ENVELOPES {
+    if !has_work || !client.leads_metadata() {
         return Ok(());
     }
     // The retention counts from the end of the restore, so do nothing while a restore is still

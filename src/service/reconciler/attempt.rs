@@ -7,6 +7,7 @@ use cluster::features::UNIQUE_REFERENCES;
 use metrics::counter;
 use protocol::annex::{self, LookupResult};
 use protocol::command::Verdict;
+use protocol::lineage::Handover;
 use protocol::naming::Qualifier;
 use protocol::reconcile::{Finding, Reconciliation, ReleasePolicy};
 use protocol::record::Generation;
@@ -152,8 +153,6 @@ impl Worker<'_> {
                 LookupResult::Inconclusive
             }
             LookupResult::NotFound if is_drained && release.is_none() => LookupResult::Unproven,
-            // A cluster's initial policy can map declines before the record can show them.
-            LookupResult::Declined if !self.backend.stores_lineage() => LookupResult::Inconclusive,
             result => result,
         };
         // Every new request is held, so hopeless ones must not use up the rate.
@@ -231,10 +230,9 @@ impl Worker<'_> {
         answer: Vec<u8>,
     ) -> Result<(), SubmitError> {
         let (fence, deadline) = (generation.fence, Instant::now() + SUBMIT_TIMEOUT);
-        if let Some(backend) = self.backend.qualified(Qualifier::LookedUp { fence, lookup }) {
-            backend.submit(Command::Expire { name: name.clone() }, deadline).await?;
-        }
-        if answer != generation.lookup_answer() && self.backend.stores_lineage() {
+        let backend = self.backend.qualified(Qualifier::LookedUp { fence, lookup });
+        backend.submit(Command::Expire { name: name.clone() }, deadline).await?;
+        if answer != generation.lookup_answer() {
             let command = Command::NoteAnswer { name: name.clone(), fence, answer };
             self.backend.submit(command, deadline).await?;
         }
@@ -272,7 +270,7 @@ impl Worker<'_> {
             by: AUTHOR.to_owned(),
             reason: reason.clone(),
             force: false,
-            handover: self.backend.handover(false),
+            handover: Handover::SameKey,
         };
         let output = self.backend.submit(command, Instant::now() + SUBMIT_TIMEOUT).await;
         entry.finish_later(match output.as_ref().map(|output| &output.outcome) {

@@ -166,7 +166,6 @@ impl Stored {
             references: &operation.references,
             protocol: Default::default(),
             hides_key: false,
-            is_compact: true,
         };
         let mut generation = Generation {
             id: fence,

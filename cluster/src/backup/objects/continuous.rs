@@ -15,7 +15,6 @@ use crate::clock;
 use crate::control::queries::{Answer, BackupAnswer, Query};
 use crate::control::report::BackupStatus;
 use crate::control::status::Predecessor;
-use crate::features::LEADER_QUERIES;
 use crate::meta::Hold;
 use crate::runtime::metric_names::{BACKUP_BYTES, BACKUP_FAILURES, BACKUP_LAG, BACKUP_STOPPED};
 use crate::types::ShardId;
@@ -46,9 +45,6 @@ impl Client {
 
     /// `None` if the leader does not respond.
     async fn leaders_backup_status(&self, until: Instant) -> Option<Option<BackupStatus>> {
-        if self.feature_version() < LEADER_QUERIES {
-            return None;
-        }
         match self.control().queries.ask_once(ShardId::META, &Query::BackupStatus, until).await {
             Ok(Answer::BackupStatus(status)) => Some(status),
             Ok(Answer::Backup(BackupAnswer::Stopped(status))) => {

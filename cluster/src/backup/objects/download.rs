@@ -202,13 +202,11 @@ async fn commit_copy(
     probe(store).await?;
     for _ in 0..CONFLICTS_MAX {
         let (number, mut index, metadata) = newest(store).await?;
-        // The cluster that writes the backup may run an earlier release.
-        let encoding = index.encoding();
         index.restored = epoch(index.restored).ok_or(BackupError::Epochs)?;
         // The copy has a random name, which tells this index from that of a simultaneous restore.
         index.garbage.insert(index.metadata.name());
         index.metadata = Part::put(store, number, metadata.encode()).await?;
-        if index.commit(store, number + 1, encoding).await?.is_some() {
+        if index.commit(store, number + 1).await?.is_some() {
             return Ok(index);
         }
     }

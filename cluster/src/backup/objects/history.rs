@@ -19,7 +19,6 @@ use crate::backup::{BackupError, of};
 use crate::client::Client;
 use crate::clock;
 use crate::error::SubmitError;
-use crate::features::RELEASE_0_11;
 use crate::meta::{Evidence, MetaCommand, MetaState};
 use crate::raft::ShardState;
 use crate::runtime::random;
@@ -36,9 +35,7 @@ pub(super) struct History<'a> {
     mode: Mode,
     /// [`Index::backup_id`] of the stored index.
     pub(super) backup_id: u64,
-    /// Whether the shards can prove cursors, and the metadata can store a refusal.
-    pub(super) has_proofs: bool,
-    /// Whether the shards were compared with the backup since `has_proofs` was set.
+    /// Whether the shards were compared with the backup.
     is_compared: bool,
     /// A shard that lacks grants of the backup.
     pub(super) behind: Option<ShardId>,
@@ -57,26 +54,23 @@ impl<'a> History<'a> {
             store,
             mode,
             backup_id: stored.map_or_else(random::draw, Index::backup_id),
-            has_proofs: false,
             is_compared: false,
             behind: None,
         }
     }
 
-    /// Compares all shards with the backup before the first copy, and again once they can prove
-    /// cursors. Returns whether it did. Later rounds compare each shard as they read it.
+    /// Compares all shards with the backup before the first copy. Returns whether it did. Later
+    /// rounds compare each shard as they read it.
     pub(super) async fn compare_if_due(&mut self, index: &Index) -> Result<bool, BackupError> {
         self.check_not_stopped(&self.client.router().meta_state())?;
-        let has_proofs = self.client.feature_version() >= RELEASE_0_11;
-        if self.is_compared && has_proofs == self.has_proofs {
+        if self.is_compared {
             return Ok(false);
         }
 
         self.behind = match self.find_unknown_shard(index).await? {
-            None => self.find_shard_behind(index, has_proofs).await,
+            None => self.find_shard_behind(index).await,
             unknown => unknown,
         };
-        self.has_proofs = has_proofs;
         self.is_compared = true;
         Ok(true)
     }
@@ -98,12 +92,12 @@ impl<'a> History<'a> {
     }
 
     /// Skips the shards that are unavailable, so that they do not hold the others' changes back.
-    async fn find_shard_behind(&self, index: &Index, has_proofs: bool) -> Option<ShardId> {
+    async fn find_shard_behind(&self, index: &Index) -> Option<ShardId> {
         let client = self.client;
         let epoch = restore_epoch(&client.router().meta_state());
         let logs = client.shards().filter_map(|shard| Some((shard, index.shards.get(&shard.0)?)));
         let checks = Vec::from_iter(logs.map(|(shard, log)| async move {
-            let (page, _) = read_changes(client, shard, None, None, has_proofs).await.ok()?;
+            let (page, _) = read_changes(client, shard, None, None).await.ok()?;
             log.is_ahead_of(page.state?.0, epoch).then_some(shard)
         }));
 
@@ -112,16 +106,8 @@ impl<'a> History<'a> {
     }
 
     /// Fails if a shard is behind the backup, and makes that refusal last.
-    pub(super) async fn check_not_behind(&mut self, index: &mut Index) -> Result<(), BackupError> {
+    pub(super) async fn check_not_behind(&self) -> Result<(), BackupError> {
         let Some(shard) = self.behind else { return Ok(()) };
-
-        // During an upgrade, the state may also be that of a deposed leader. The next round
-        // compares again, and never continues this cursor.
-        if !self.has_proofs {
-            index.shards.entry(shard.0).and_modify(|log| log.cursor = None);
-            self.is_compared = false;
-            return Err(store_unusable(self.store, LACKS_KEYS));
-        }
 
         tracing::error!(shard = shard.0, location = %self.store, "the backup {LACKS_KEYS}");
         self.store_refusal().await.map_err(of(ShardId::META))?;

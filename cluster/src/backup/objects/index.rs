@@ -13,8 +13,8 @@ use super::journal::Journal;
 use super::{ObjectStore, store_failed, store_unusable};
 use crate::backup::BackupError;
 use crate::backup::manifest::Manifest;
+use crate::codec;
 use crate::codec::sealed::{SealedError, seal, unseal};
-use crate::codec::{self, Encoding};
 use crate::raft::{ChangeCursor, Entries, EntryDigest, ShardState};
 use crate::runtime::random;
 use crate::types::ShardId;
@@ -58,7 +58,7 @@ protocol::envelope! { struct Index {
 }}
 
 /// The format of an index before feature version 8: its fixed fields.
-pub(crate) type LegacyIndex = (Part, Timestamp, u8, BTreeMap<u16, ShardLog>);
+pub(crate) type UntaggedIndex = (Part, Timestamp, u8, BTreeMap<u16, ShardLog>);
 
 /// The parts of one shard, oldest first, and where their writer stands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -235,27 +235,9 @@ impl Index {
         if bytes.get(INDEX_MAGIC.len()) == Some(&codec::ENVELOPE) {
             return unseal(INDEX_MAGIC, codec::ENVELOPE, bytes);
         }
-        let (metadata, at, restored, shards): LegacyIndex =
+        let (metadata, at, restored, shards): UntaggedIndex =
             unseal(INDEX_MAGIC, codec::BACKUP_INDEX, bytes)?;
         Ok(Self { metadata, at, restored, shards, ..Self::default() })
-    }
-
-    /// The oldest encoding that holds every field.
-    pub(super) fn encoding(&self) -> Encoding {
-        let has_cleanup = !self.garbage.is_empty() || self.searched > 0;
-        match self.journal.objects.is_empty() && !has_cleanup && self.id.is_none() {
-            true => Encoding::Legacy,
-            false => Encoding::Envelope,
-        }
-    }
-
-    /// The legacy encoding leaves out the progress of the cleanup, which a reader can do without.
-    fn encode(&self, encoding: Encoding) -> Vec<u8> {
-        if encoding != Encoding::Legacy || !self.journal.objects.is_empty() {
-            return seal(INDEX_MAGIC, codec::ENVELOPE, self);
-        }
-        let fixed = (self.metadata, self.at, self.restored, &self.shards);
-        seal(INDEX_MAGIC, codec::BACKUP_INDEX, &fixed)
     }
 
     /// Makes this the backup, as index `number`. Returns whether the previous index still exists,
@@ -264,9 +246,8 @@ impl Index {
         &self,
         store: &dyn ObjectStore,
         number: u64,
-        encoding: Encoding,
     ) -> Result<Option<bool>, BackupError> {
-        let bytes = Bytes::from(self.encode(encoding));
+        let bytes = Bytes::from(seal(INDEX_MAGIC, codec::ENVELOPE, self));
         // A write can apply and still fail, and the store's own retry then finds it there.
         if let Err(error) = store.put(Self::name(number), bytes.clone(), true).await {
             match store.get(Self::name(number)).await {
@@ -302,6 +283,13 @@ impl Index {
         let parts = self.shards.values().flat_map(|log| &log.parts).chain([&self.metadata]);
         parts.chain(&self.journal.objects).map(|part| part.name()).collect()
     }
+}
+
+/// Rewrites a stored index as it was before backups had IDs and proved their cursors.
+#[cfg(feature = "testing")]
+pub fn index_without_proofs(stored: &[u8]) -> Option<Bytes> {
+    let index = Index { id: None, cursor_digests: BTreeMap::new(), ..Index::decode(stored).ok()? };
+    Some(seal(INDEX_MAGIC, codec::ENVELOPE, &index).into())
 }
 
 pub(super) fn is_io(error: &BackupError, kind: ErrorKind) -> bool {

@@ -41,14 +41,14 @@ pub(super) async fn look_at_start(client: &Client, store: &dyn ObjectStore) {
 async fn look(client: &Client, store: &dyn ObjectStore) -> Result<(), BackupError> {
     let id = client.control().backup.cluster_id(clock::now() + METADATA_TIMEOUT).await;
     let id = id.map_err(of(ShardId::META))?;
-    let Some((_, mut index, metadata)) = Index::newest(store).await? else { return Ok(()) };
+    let Some((_, index, metadata)) = Index::newest(store).await? else { return Ok(()) };
     if metadata.origin.is_none_or(|origin| origin.cluster != id) {
         return hold_if_replaced(client, id, &index, &metadata).await;
     }
 
     let mut history = History::new(client, store, Mode::Continuous, Some(&index));
     history.compare_if_due(&index).await?;
-    history.check_not_behind(&mut index).await
+    history.check_not_behind().await
 }
 
 /// Holds the cluster `id` if the other cluster whose backup this is was restored from it.

@@ -59,10 +59,6 @@ pub(super) struct Round<'a> {
     pub(super) client: &'a Client,
     pub(super) store: &'a dyn ObjectStore,
     pub(super) mode: Mode,
-    /// Whether entries may stay in the tail.
-    pub(super) has_journal: bool,
-    /// Whether a cursor continues only if the shard proves it.
-    pub(super) has_proofs: bool,
     /// The number of the index that the round starts from.
     pub(super) base: u64,
     /// The restore epoch that shards must have.
@@ -132,7 +128,7 @@ impl<'a> ShardCopy<'a> {
 
         let memory = self.tail_bytes + self.tail.len() as u64 * ENTRY_OVERHEAD;
         let is_small = self.tail_bytes < TAIL_BYTES_MAX && memory < self.round.tail_memory_max;
-        if self.round.has_journal && is_small {
+        if self.round.mode == Mode::Continuous && is_small {
             return Ok(self);
         }
         self.store_tail().await
@@ -150,9 +146,8 @@ impl<'a> ShardCopy<'a> {
         let end = clock::now() + PHASE_MAX;
         loop {
             let at = self.round.client.cluster_time().earliest();
-            let Round { client, has_proofs, epoch, .. } = self.round;
-            let read =
-                read_changes(client, self.shard, self.log.cursor, self.cursor_digest, has_proofs);
+            let Round { client, epoch, .. } = self.round;
+            let read = read_changes(client, self.shard, self.log.cursor, self.cursor_digest);
             let (page, digest) = read.await.map_err(of(self.shard))?;
             if page.state.as_ref().is_some_and(|(state, _)| self.log.is_ahead_of(*state, epoch)) {
                 self.is_behind = true;
@@ -326,22 +321,17 @@ impl ShardLog {
     }
 }
 
-/// The changes after `cursor`, and the digest for the next page. With `has_proofs`, a cursor whose
+/// The changes after `cursor`, and the digest for the next page. A cursor whose
 /// `digest` is missing or not the shard's gets a gap.
 pub(super) async fn read_changes(
     client: &Client,
     shard: ShardId,
     cursor: Option<ChangeCursor>,
     digest: Option<EntryDigest>,
-    has_proofs: bool,
 ) -> Result<(ChangePage, Option<EntryDigest>), SubmitError> {
-    let query = match has_proofs {
-        true => Query::ProvenChanges(ProvenQuery { after: cursor.zip(digest) }),
-        false => Query::Changes(cursor),
-    };
+    let query = Query::ProvenChanges(ProvenQuery { after: cursor.zip(digest) });
     match client.control().queries.ask(shard, &query, soon()).await? {
         Answer::Backup(BackupAnswer::ProvenChanges(page, digest)) => Ok((page, digest)),
-        Answer::Changes(page) => Ok((page, None)),
         _ => Err(SubmitError::Lost),
     }
 }

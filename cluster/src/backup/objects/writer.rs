@@ -20,8 +20,8 @@ use crate::backup::origin::{Origin, restored_from};
 use crate::backup::{BackupError, Progress, of};
 use crate::client::Client;
 use crate::clock;
-use crate::codec::Encoding;
-use crate::features::{ENVELOPES, LEADER_QUERIES};
+use crate::error::SubmitError;
+use crate::features::OLDEST;
 use crate::runtime::memory::MemoryShare;
 use crate::types::ShardId;
 
@@ -118,8 +118,8 @@ impl<'a> Writer<'a> {
     ) -> Result<Self, BackupError> {
         let newest = Index::newest(store).await?;
         let until = clock::now() + METADATA_TIMEOUT;
-        if !client.control().metadata.await_feature(LEADER_QUERIES, until).await {
-            return Err(store_unusable(store, "upgrade every node and gateway to back up here"));
+        if !client.control().metadata.await_feature(OLDEST, until).await {
+            return Err(of(ShardId::META)(SubmitError::NoLeader));
         }
         let id = client.control().backup.cluster_id(until).await.map_err(of(ShardId::META))?;
         let origin = Origin::new(id, &client.meta().borrow());
@@ -230,7 +230,7 @@ impl<'a> Writer<'a> {
         if self.history.compare_if_due(&self.index).await? {
             self.followed.clear();
         }
-        self.history.check_not_behind(&mut self.index).await?;
+        self.history.check_not_behind().await?;
 
         self.round += 1;
         let (since, shards) = self.read_metadata();
@@ -243,7 +243,7 @@ impl<'a> Writer<'a> {
         let due = Vec::from_iter(shards.iter().filter(|it| !once || !is_fresh(self, it)).copied());
         let round = self.plan(&due, sweep_bytes);
         let copied = self.for_each_shard(round, due, ShardCopy::update).await;
-        self.history.check_not_behind(&mut self.index).await?;
+        self.history.check_not_behind().await?;
 
         let turn = self.index.journal.oldest().filter(|_| self.round.is_multiple_of(TAIL_INTERVAL));
         let mut full = self.index.journal.overflowing(&self.tails);
@@ -287,9 +287,6 @@ impl<'a> Writer<'a> {
             client: self.client,
             store: self.store,
             mode: self.mode,
-            has_journal: self.mode == Mode::Continuous
-                && self.client.feature_version() >= ENVELOPES,
-            has_proofs: self.history.has_proofs,
             base: self.number,
             epoch: self.client.with_quarantine(|quarantine, _| quarantine.epoch).unwrap_or(0),
             sweep_bytes: sweep_bytes / sweeping.count().max(1) as u64,
@@ -401,16 +398,13 @@ impl<'a> Writer<'a> {
             self.stored_metadata = Some(metadata);
         }
         (self.index.at, self.has_changed) = (self.client.cluster_time().earliest(), true);
-        if self.history.has_proofs {
-            self.index.id = Some(self.history.backup_id);
-        }
+        self.index.id = Some(self.history.backup_id);
         self.index.journal.append(self.store, self.number, &mut self.tails).await?;
         self.cleanup.known.extend(self.index.journal.objects.last().map(|part| part.name()));
         let listed = self.index.part_names();
         self.index.garbage =
             self.cleanup.known.difference(&listed).take(GARBAGE_MAX).cloned().collect();
-        let encoding = Encoding::at(self.client.feature_version());
-        match self.index.commit(self.store, self.number + 1, encoding).await? {
+        match self.index.commit(self.store, self.number + 1).await? {
             None => return Err(store_unusable(self.store, "in use by another process")),
             Some(true) => self.cleanup.known.extend([Index::name(self.number)]),
             // The store may have been emptied since the last round.

@@ -11,7 +11,7 @@ use crate::backup::manifest::ShardEntry;
 use crate::backup::{Backup, BackupError};
 use crate::client::Client;
 use crate::codec::{Encoding, Enveloped, version_for};
-use crate::features::{BASELINE, SUPPORTED};
+use crate::features::{OLDEST, SUPPORTED};
 use crate::storage::records::Chunk;
 use crate::types::ShardId;
 
@@ -81,13 +81,13 @@ impl<'a> Batches<'a> {
         for (name, mut stored) in entries {
             let mut record = chunks.record(&stored)?;
             if let Some(lengthened) = with_whole_retention(&record) {
-                stored = lengthened.encode(Encoding::Envelope).into();
+                stored = lengthened.encode_as(Encoding::Envelope).into();
                 record = lengthened;
             }
 
             // The new shard does not know the clock steps of the old one.
             if let Some(corrected) = file.extension.clock.correct(&record, file.state.time) {
-                stored = corrected.encode(Encoding::Envelope).into();
+                stored = corrected.encode_as(Encoding::Envelope).into();
             }
 
             let shard = self.client.shard_of(&RecordName::from_bytes(name.to_vec()));
@@ -109,14 +109,14 @@ impl<'a> Batches<'a> {
 impl Batch {
     fn new(shard: ShardId) -> Self {
         let chunk = Chunk { entries: Vec::new(), next: None };
-        Self { shard, chunk, weight: 0, version: BASELINE }
+        Self { shard, chunk, weight: 0, version: OLDEST }
     }
 }
 
 /// Lengthens an import that ends just short of a whole retention.
 ///
-/// A restore restarts a retention, but lets a stated date pass. Releases before 0.11.0 counted an
-/// import's retention from its call, so its end looks like such a date.
+/// A restore restarts a retention, but lets a stated date pass. An old import may have counted
+/// its retention from its call, so its end looks like such a date.
 fn with_whole_retention(record: &Record) -> Option<Record> {
     let import = record.generation().filter(|generation| generation.attempts == 0)?;
     let State::Done { completed_at, retain_until: Some(end), .. } = import.state else {

@@ -14,7 +14,6 @@ use crate::backup::{BackupError, Progress, of, unusable};
 use crate::clock;
 use crate::codec::Enveloped;
 use crate::error::SubmitError;
-use crate::features::RELEASE_0_9_OPERATIONS;
 
 /// The weight of the batches in flight. A node with the smallest memory limit accepts this much.
 const WINDOW: usize = 3 << 20;
@@ -50,7 +49,7 @@ impl Restoration<'_> {
         self.require_feature(batch.version).await?;
         let count = batch.chunk.entries.len() as u64;
 
-        // Single records suit an earlier release, a full queue and a slow link.
+        // Single records suit a full queue and a slow link.
         if !self.is_kept_whole(&batch).await {
             let puts = batch.chunk.entries.into_iter().map(|(name, stored)| self.put(name, stored));
             stream::iter(puts).buffer_unordered(SINGLE_RECORDS).try_collect::<()>().await?;
@@ -61,9 +60,6 @@ impl Restoration<'_> {
     }
 
     async fn is_kept_whole(&self, batch: &Batch) -> bool {
-        if self.client.feature_version() < RELEASE_0_9_OPERATIONS {
-            return false;
-        }
         let decided = self.client.router().restore(batch.shard, &batch.chunk, soon()).await;
         decided.is_ok_and(|decided| decided.outcome == Outcome::Kept)
     }

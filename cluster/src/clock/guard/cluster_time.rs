@@ -156,9 +156,8 @@ impl ClockGuard {
         }
     }
 
-    /// Lets a node set cluster time if that is due. See [`crate::features::CLUSTER_TIME`] for
-    /// `is_supported`.
-    pub(crate) fn review(&self, is_supported: bool) {
+    /// Lets a node set cluster time if that is due.
+    pub(crate) fn review(&self) {
         let (id, mut state) = (random::draw(), self.lock());
         let now = self.read();
         if state.offsets.has_majority(now) && self.lag_max(&state, now) <= FOLLOWED_MAX {
@@ -169,7 +168,7 @@ impl ClockGuard {
             return;
         }
         let (before, wall) = (state.timeline.report(now), Self::agreed_wall(&mut state, now));
-        state.timeline.review(now, wall, is_supported, id);
+        state.timeline.review(now, wall, id);
         let after = state.timeline.report(now);
         if let (Some(_), Some(step_ms)) = (before.era(), step_ms(before.time(), after.time())) {
             tracing::warn!(step_ms, "cluster time was set");

@@ -1,11 +1,14 @@
 //! Checks that values reveal the feature version that reads them.
 
 use bytes::Bytes;
+use protocol::annex::LookupResult;
+use protocol::cause::Cause;
 use protocol::{annex, command, journal, lineage, machine, naming, record};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::*;
+use crate::features::{ENVELOPES, OLDEST};
 use crate::{Certainty, meta};
 
 struct Inner {
@@ -13,14 +16,14 @@ struct Inner {
     new: bool,
 }
 
-protocol::envelope! { struct Inner { ; 1 @ 8 => old, 2 @ 9 => new } }
+protocol::envelope! { struct Inner { ; 1 @ 8 => old, 2 @ 20 => new } }
 
 #[derive(Serialize, Deserialize)]
 enum Derived {
     Old(Vec<Inner>),
-    #[serde(serialize_with = "protocol::envelope::unit_since::<9, _>")]
+    #[serde(serialize_with = "protocol::envelope::unit_since::<20, _>")]
     Unit,
-    Field(#[serde(serialize_with = "protocol::envelope::since::<9, _, _>")] u8),
+    Field(#[serde(serialize_with = "protocol::envelope::since::<20, _, _>")] u8),
 }
 
 enum Outer {
@@ -30,17 +33,17 @@ enum Outer {
 
 protocol::envelope! { enum Outer {
     0 @ 8 => Old(derived),
-    1 @ 9 => New {},
+    1 @ 20 => New {},
 }}
 
 fn nested(new: bool) -> Outer {
     Outer::Old(Derived::Old(vec![Inner { old: true, new }, Inner { old: true, new: false }]))
 }
 
-fn is_allowed(value: &Outer, version: u16, has_legacy_form: bool) -> bool {
+fn is_allowed(value: &Outer, version: u16) -> bool {
     let active = ActiveVersion::default();
     active.raise(version);
-    let result = active.check(value, || has_legacy_form);
+    let result = active.check(value);
     result.inspect_err(|error| assert_eq!(error.certainty(), Certainty::Definite)).is_ok()
 }
 
@@ -49,15 +52,14 @@ fn new_section_or_variant_is_refused_at_any_depth_until_its_version_is_active() 
     for value in
         [Outer::New, nested(true), Outer::Old(Derived::Unit), Outer::Old(Derived::Field(1))]
     {
-        assert_eq!([7, 8, 9].map(|it| is_allowed(&value, it, true)), [false, false, true]);
-        assert!(is_allowed(&nested(false), 8, false), "an earlier value leaves no trace");
+        assert_eq!([OLDEST, 19, 20].map(|it| is_allowed(&value, it)), [false, false, true]);
+        assert!(is_allowed(&nested(false), OLDEST), "an earlier value leaves no trace");
     }
 }
 
 #[test]
-fn value_needs_an_old_form_before_envelopes_are_active() {
-    assert!(is_allowed(&nested(false), 7, true));
-    assert!(!is_allowed(&nested(false), 7, false));
+fn nothing_is_allowed_below_the_window() {
+    assert!(!is_allowed(&nested(false), OLDEST - 1));
 }
 
 #[test]
@@ -72,7 +74,7 @@ fn check_variants<T: Serialize + DeserializeOwned>(released: u8) {
         let mut bytes = Bytes::from([&[0, variant][..], &[0; 4096]].concat());
         if let Ok(value) = codec::decode_prefix::<T>(0, &mut bytes) {
             assert!(
-                (ENVELOPES + 1..=SUPPORTED).contains(&envelope_version(&value)),
+                (ENVELOPES + 1..=SUPPORTED).contains(&version_for(&value)),
                 "variant {variant} of {} must declare its version; see `envelope::since`",
                 std::any::type_name::<T>()
             );

@@ -86,7 +86,7 @@ impl SetSpec {
 }
 
 impl SetPlan {
-    /// Whether it changes anything. That requires [`SHARD_SETS`](crate::features::SHARD_SETS).
+    /// Whether it changes anything.
     pub fn is_change(&self) -> bool {
         self.is_change
     }

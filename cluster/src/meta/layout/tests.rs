@@ -6,11 +6,11 @@ use protocol::{IdempotencyKey, RecordName, Scope};
 
 use super::*;
 use crate::features::SHARD_SETS;
-use crate::legacy::tests::round_trip;
 use crate::meta::placement::SlotTable;
 use crate::meta::{
     Change, Home, Member, MemberState, MetaCommand, MetaState, PolicyDocument, Proposal,
 };
+use crate::untagged::tests::round_trip;
 
 /// Applies a command through its log format, and passes the result through its wire format.
 fn after(state: &MetaState, base: u64, command: MetaCommand) -> Result<MetaState, Refusal> {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::features::{BASELINE, LARGE_POLICIES};
-use crate::legacy::tests::round_trip;
+use crate::untagged::tests::round_trip;
 
 fn after(state: &MetaState, command: MetaCommand) -> Result<MetaState, Refusal> {
     let proposal = Proposal { at: Timestamp::default(), base: state.version, command };

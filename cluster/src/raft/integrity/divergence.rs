@@ -182,7 +182,7 @@ impl Checksums {
         match (is_idle, is_ahead) {
             (true, true) => LogRelation::Shared,
             (true, false) => LogRelation::ForkedWithoutWrites,
-            // Releases before 0.3.0 send no checksum of the log.
+            // The oldest format of a report has no checksum of the log.
             _ if !reaches_back || log.is_none() => LogRelation::Forgotten,
             (false, true) => LogRelation::Ahead(theirs.index),
             (false, false) if comparison.is_some() => LogRelation::ForkedWithWrites,

@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 
 use super::divergence::{Comparison, LogRelation};
 use super::{Fault, Integrity, Report};
-use crate::features::RELEASE_0_11;
+use crate::features::SELF_REPORT_ALERTS;
 use crate::raft::Replica;
 use crate::types::NodeId;
 
@@ -107,11 +107,10 @@ impl Integrity {
         self.is_rolled_back() && at_start.is_some_and(|at_start| at_start != fences(replicas))
     }
 
-    /// Clears the self-report in `report` if the receiver, which has this wire `version`, is older
-    /// than 0.11.0. Release 0.10.0 would stop its cluster on that flag, instead of raising an
-    /// alert.
+    /// Clears the self-report in `report` if the receiver, which has this wire `version`, would
+    /// stop its cluster on that flag, instead of raising an alert.
     pub(crate) fn withhold_self_report(&self, report: &mut Report, version: u16) {
-        if version >= RELEASE_0_11 || !report.admits_unverified_grants() {
+        if version >= SELF_REPORT_ALERTS || !report.admits_unverified_grants() {
             return;
         }
 

@@ -4,9 +4,9 @@
 //! number 500. In shard 3 you have acknowledged entry 90, and this is my checksum after entry 92."
 //! Node 2 checks its own disk against that, and responds with a report of its own.
 //!
-//! Releases have added fields to the report, and older nodes must still be able to read it during
-//! an upgrade. So serde skips the added fields of [`Report`], and each newer format is a wrapper
-//! that appends one field to the previous format. The cluster's feature version selects the format.
+//! A clone that has missed upgrades is fenced by a report, so it must be able to read one, however
+//! old it is. So serde skips the later fields of [`Report`], and each newer format is a wrapper
+//! that appends one field to the previous format. The receiver's wire version selects the format.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::dispute::Verdict;
 use super::divergence::{Checksum, LogChecksum};
 use super::ledger::Serials;
 use crate::codec::{self, CodecError};
-use crate::features::{RELEASE_0_8, RELEASE_0_10, REPLICA_DISPUTES};
+use crate::features::{REPLICA_DISPUTES, REPORTED_ANNOUNCEMENTS, SELF_REPORTS};
 use crate::raft::wire::WireLogId;
 use crate::types::ShardId;
 
@@ -31,11 +31,11 @@ pub(crate) struct Report {
     #[serde(skip)]
     pub(super) evidence: BTreeMap<u16, Evidence>,
     /// By group: the last entry that the sender [announced](super::announced) to the receiver.
-    /// Empty before feature version [`RELEASE_0_8`].
+    /// Empty before feature version [`REPORTED_ANNOUNCEMENTS`].
     #[serde(skip)]
     pub(super) announced: BTreeMap<u16, WireLogId>,
     /// The sender's [self-report](super::forks): whether it is fenced, and has applied grants since
-    /// a start that some peer has not verified. `None` before feature version [`RELEASE_0_10`].
+    /// a start that some peer has not verified. `None` before feature version [`SELF_REPORTS`].
     #[serde(skip)]
     pub(super) has_granted_unverified: Option<bool>,
 }
@@ -67,14 +67,14 @@ pub(super) struct Evidence {
 #[derive(Serialize, Deserialize)]
 pub(in crate::raft) struct ReportWithEvidence<R = Report>(R, BTreeMap<u16, Evidence>);
 
-/// The format from feature version [`RELEASE_0_8`].
+/// The format from feature version [`REPORTED_ANNOUNCEMENTS`].
 #[derive(Serialize, Deserialize)]
 pub(in crate::raft) struct ReportWithAnnouncements<R = Report>(
     ReportWithEvidence<R>,
     BTreeMap<u16, WireLogId>,
 );
 
-/// The format from feature version [`RELEASE_0_10`].
+/// The format from feature version [`SELF_REPORTS`].
 #[derive(Serialize, Deserialize)]
 pub(in crate::raft) struct ReportWithUnverified<R = Report>(ReportWithAnnouncements<R>, bool);
 
@@ -91,19 +91,19 @@ impl Report {
         self.has_granted_unverified == Some(true)
     }
 
-    /// Encodes the report for the active feature version.
-    pub(crate) fn encode(&self, features: u16) -> Vec<u8> {
-        if features < REPLICA_DISPUTES {
+    /// Encodes the report for a receiver with this wire version.
+    pub(crate) fn encode(&self, version: u16) -> Vec<u8> {
+        if version < REPLICA_DISPUTES {
             return codec::encode(codec::INTEGRITY_REPORT, self);
         }
 
         let report = ReportWithEvidence(self, self.evidence.clone());
-        if features < RELEASE_0_8 {
+        if version < REPORTED_ANNOUNCEMENTS {
             return codec::encode(codec::REPORT_WITH_EVIDENCE, &report);
         }
 
         let report = ReportWithAnnouncements(report, self.announced.clone());
-        if features < RELEASE_0_10 {
+        if version < SELF_REPORTS {
             return codec::encode(codec::REPORT_WITH_ANNOUNCEMENTS, &report);
         }
 

@@ -175,14 +175,6 @@ async fn a_rolled_back_replica_follows_only_a_leader_confirmed_without_it() {
     assert!(gate.may_participate(peer.id));
 }
 
-#[tokio::test]
-async fn an_older_release_is_admitted_unless_the_peer_was_already_upgraded() {
-    let [node, peer] = [1, 2].map(TestNode::new);
-    assert!(node.integrity.admit_legacy(peer.id) && node.gate().may_participate(peer.id));
-    node.meet(&peer).await;
-    assert!(!node.integrity.admit_legacy(peer.id) && !node.gate().may_participate(peer.id));
-}
-
 #[test]
 fn checksums_are_compared_at_the_same_index() {
     let own = Checksums::default();
@@ -294,13 +286,13 @@ async fn peer_verifies_a_fenced_node_again_once_it_has_stored_a_raised_number() 
 
 #[tokio::test]
 async fn self_report_is_withheld_from_a_release_that_stops_on_it() {
-    use crate::features::{RELEASE_0_10, RELEASE_0_11};
+    use crate::features::{SELF_REPORT_ALERTS, SELF_REPORTS};
 
     let node = TestNode::new(1);
-    let self_reports = [RELEASE_0_10, RELEASE_0_11].map(|version| {
+    let self_reports = [SELF_REPORTS, SELF_REPORT_ALERTS].map(|version| {
         let mut report = Report { has_granted_unverified: Some(true), ..Report::default() };
         node.integrity.withhold_self_report(&mut report, version);
-        Report::decode(&report.encode(RELEASE_0_10)).unwrap().has_granted_unverified
+        Report::decode(&report.encode(SELF_REPORTS)).unwrap().has_granted_unverified
     });
     assert_eq!(self_reports, [Some(false), Some(true)]);
 }

@@ -12,7 +12,7 @@ use crate::compact::tests::{completed, json, packed};
 /// One line per format, with its version and a digest of its seeded sample values.
 const PINNED: &str = include_str!("pinned.txt");
 
-/// Every format that a release has read. Lines are added with each release and never removed.
+/// Every format that a release has stored, or that the previous one sends.
 const RELEASED: &str = include_str!("released.txt");
 
 /// The number of seeds. Seed bytes are mostly small, like variant tags, option tags and lengths.
@@ -66,9 +66,9 @@ fn normalized_digest_and_clock_lag_are_pinned() {
 
     generation.clock_lag = Millis::new(5);
     let lagging = Record::from(generation.clone());
-    let mut expected = released.encode(Encoding::Envelope);
+    let mut expected = released.encode_as(Encoding::Envelope);
     expected.splice(expected.len() - 1.., [12, 5, 0]);
-    assert_eq!(lagging.encode(Encoding::Envelope), expected);
+    assert_eq!(lagging.encode_as(Encoding::Envelope), expected);
     assert_eq!(codec::version_for(&lagging), 16);
     assert_eq!(codec::encode(0, &Directive::Lag(Millis::new(5))), [0, 3, 5]);
 
@@ -80,10 +80,10 @@ fn normalized_digest_and_clock_lag_are_pinned() {
     assert_eq!(codec::encode(0, &generation.print), expected);
 
     generation.clock_lag = Millis::ZERO;
-    let compact = Record::from(generation).encode(Encoding::Compact);
+    let compact = Record::from(generation).encode_as(Encoding::Compact);
     let section = [&[6, 1][..], &section].concat();
     assert!(compact.windows(section.len()).any(|bytes| bytes == section));
-    assert_eq!(compact.len(), released.encode(Encoding::Compact).len() + section.len());
+    assert_eq!(compact.len(), released.encode_as(Encoding::Compact).len() + section.len());
 }
 
 #[test]
@@ -97,10 +97,10 @@ fn context_is_pinned() {
     generation.print.set_context(vec![9, 9]);
     assert_eq!(codec::encode(0, &generation.print), expected);
 
-    let compact = Record::from(generation).encode(Encoding::Compact);
+    let compact = Record::from(generation).encode_as(Encoding::Compact);
     let section = [7, 2, 9, 9];
     assert!(compact.windows(section.len()).any(|bytes| bytes == section));
-    assert_eq!(compact.len(), released.encode(Encoding::Compact).len() + section.len());
+    assert_eq!(compact.len(), released.encode_as(Encoding::Compact).len() + section.len());
 }
 
 /// Expands a seed with a linear congruential generator. The output must never change.

@@ -113,11 +113,27 @@ fn hello(id: u8) -> PeerHello {
 #[tokio::test(start_paused = true)]
 async fn node_uses_the_previous_version_with_an_older_peer() {
     let (new, mut former) = (Process::new(1), Process::new(2));
-    for version in crate::features::BASELINE..codec::WIRE {
+    for version in features::OLDEST..codec::WIRE {
         former.identity.versions = Versions { oldest: codec::WIRE_OLDEST, newest: version };
         for (dialer, to, acceptor) in [(&new, 2, &former), (&former, 1, &new)] {
             let (dialed, accepted) = shake(dialer, to, acceptor).await;
             assert_eq!((dialed.unwrap().version, accepted.unwrap().version), (version, version));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn peer_below_the_window_is_refused_with_the_remedy_but_not_rejected_as_a_clone() {
+    let (new, mut old) = (Process::new(1), Process::new(2));
+    for version in codec::WIRE_OLDEST..features::OLDEST {
+        old.identity.versions = Versions { oldest: codec::WIRE_OLDEST, newest: version };
+        for (dialer, to, acceptor) in [(&new, 2, &old), (&old, 1, &new)] {
+            let (dialed, accepted) = shake(dialer, to, acceptor).await;
+            for error in [dialed.unwrap_err(), accepted.unwrap_err()] {
+                assert!(matches!(error, HandshakeError::Refused(_)), "{error}");
+                assert!(error.to_string().contains("first, or stop them all"), "{error}");
+            }
+            assert!(!old.identity.processes.is_rejected());
         }
     }
 }

@@ -17,7 +17,6 @@ use super::super::processes::Seat;
 use super::super::{CallError, Caller, Lane, Reply, Request, Response, Route, share_of};
 use super::{Member, MemoryNetwork};
 use crate::clock::PingRound;
-use crate::features::RELEASE_0_8;
 use crate::timings::TICK;
 use crate::types::NodeId;
 
@@ -177,7 +176,6 @@ impl Connection {
             Direction::Dialed => (&self.requests, dialer, dialed),
             Direction::Dialer => (&self.responses, dialed, dialer),
         };
-        let lane = if self.caller.version < RELEASE_0_8 { Lane::Data } else { lane };
         let bytes = frame_bytes(bytes);
         if pipe.lock().bytes + bytes > bound {
             return false;

@@ -12,6 +12,7 @@ use super::super::Caller;
 use super::super::processes::{Meeting, Seat};
 use super::connection::Connection;
 use super::{Member, MemoryNetwork, State};
+use crate::features::OLDEST;
 
 impl MemoryNetwork {
     /// Lets every process dial every process of another node, unless their link is severed.
@@ -62,8 +63,13 @@ impl MemoryNetwork {
 }
 
 impl State {
+    /// The version of `from` as `to` sees it. A host that poses as a release below the window runs
+    /// this release's code, which would otherwise take every peer for outdated.
     fn version_between(&self, from: &Member, to: &Member) -> u16 {
-        self.version(from.host).min(self.version(to.host))
+        match self.version(to.host) {
+            ..OLDEST => OLDEST,
+            own => own.min(self.version(from.host)),
+        }
     }
 
     fn may_connect(&self, from: &Member, to: &Member) -> bool {

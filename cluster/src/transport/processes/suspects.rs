@@ -1,8 +1,8 @@
 //! Tracks the processes that this node turns away, so that each is fenced on its own disk.
 //!
 //! Suppose that the old host of node 2 boots while the real node 2 is running. Rejecting the old
-//! host is not enough: release 0.9.0 forgets a rejection when it restarts, and earlier releases
-//! ignore a rejection. But they do *fence* their data directory, which means marking it as rolled
+//! host is not enough: an old release may forget a rejection when it restarts, or even
+//! ignore it. But all releases *fence* their data directory, which means marking it as rolled
 //! back, when an integrity report shows that the directory is outdated.
 //!
 //! So when such a process dials this node, this node first admits it as a *suspect*, on a
@@ -39,7 +39,7 @@ pub(crate) struct SuspectId(u64);
 /// The processes that this node has recently turned away.
 #[derive(Default)]
 pub(super) struct Suspects {
-    /// By node ID and process ID. Releases before 0.9.0 present no process ID.
+    /// By node ID and process ID. The oldest releases present no process ID.
     all: BTreeMap<(NodeId, Option<u64>), Suspect>,
     last_id: u64,
 }

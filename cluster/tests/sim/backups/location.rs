@@ -49,6 +49,16 @@ impl Location {
         Self { contents: Arc::new(Mutex::new(contents)), visitor: Visitor::Checker }
     }
 
+    /// Leaves the backup as a release without proofs of cursors would have written it.
+    pub(super) fn remove_proofs(&self) {
+        let mut contents = self.contents.lock().unwrap();
+        for (_, stored) in
+            contents.objects.iter_mut().filter(|(name, _)| name.starts_with("index/"))
+        {
+            *stored = cluster::testing::index_without_proofs(stored).unwrap();
+        }
+    }
+
     pub(super) fn set_down(&self, is_down: bool) {
         self.contents.lock().unwrap().is_down = is_down;
     }

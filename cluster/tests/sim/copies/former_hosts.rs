@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cluster::features::{RELEASE_0_8, RELEASE_0_9_OPERATIONS, SUPPORTED};
+use cluster::features::{OLDEST, PROCESS_IDS, SUPPORTED};
 use cluster::testing::simulation::Host;
 use cluster::{NodeId, Readiness};
 use protocol::{Command, Outcome};
@@ -29,7 +29,7 @@ pub(super) fn play_after_move(versions: &[u16], script: impl AsyncFn(&Scene, &mu
         println!("former hosts with version {version}");
         play(
             |world| {
-                world.first_version = *version;
+                world.first_version = OLDEST.max(*version);
                 for node in MOVED {
                     world.network.set_wire_version(copy_of(node), *version);
                 }
@@ -130,7 +130,7 @@ impl Scene {
 
 #[test]
 fn former_hosts_stay_fenced_when_they_restart_without_their_witness() {
-    play_after_move(&[RELEASE_0_8, SUPPORTED], async |scene, former| {
+    play_after_move(&[PROCESS_IDS - 1, SUPPORTED], async |scene, former| {
         boot(former).await;
         stay_out(former).await;
         scene.assert_originals_serve().await;
@@ -151,7 +151,7 @@ fn former_hosts_stay_fenced_when_they_restart_without_their_witness() {
 
 #[test]
 fn majority_returns_after_its_witness_was_alone_with_the_former_hosts() {
-    play_after_move(&[RELEASE_0_8, SUPPORTED], async |scene, former| {
+    play_after_move(&[PROCESS_IDS - 1, SUPPORTED], async |scene, former| {
         boot(former).await;
         stay_out(former).await;
 
@@ -165,7 +165,7 @@ fn majority_returns_after_its_witness_was_alone_with_the_former_hosts() {
 
 #[test]
 fn original_returns_beside_its_former_host_although_there_is_no_quorum_without_it() {
-    play_after_move(&[RELEASE_0_9_OPERATIONS, SUPPORTED], async |scene, former| {
+    play_after_move(&[PROCESS_IDS, SUPPORTED], async |scene, former| {
         scene.kill(1).await;
         scene.kill(2).await;
         boot(&mut former[..1]).await;
@@ -215,8 +215,8 @@ fn idle_second_cluster_stops_nobody_although_an_original_is_down() {
 }
 
 #[test]
-fn second_cluster_of_0_8_that_has_granted_keys_stops_the_originals() {
-    play_after_move(&[RELEASE_0_8], async |scene, former| {
+fn second_cluster_without_self_reports_that_has_granted_keys_stops_the_originals() {
+    play_after_move(&[PROCESS_IDS - 1], async |scene, former| {
         scene.stop_for_second_cluster(former).await;
         stay_out(former).await;
     });
@@ -245,7 +245,7 @@ fn second_cluster_beyond_the_checksums_is_fenced_and_reported() {
 /// The model has more schedules, but only this has the real timeouts and races.
 #[test]
 fn no_schedule_lets_former_hosts_serve_old_state_or_stop_the_originals() {
-    play_after_move(&[RELEASE_0_8, SUPPORTED], async |scene, former| {
+    play_after_move(&[PROCESS_IDS - 1, SUPPORTED], async |scene, former| {
         let moved = applied(&*scene.world.host(0).lock().await);
         boot(former).await;
         stay_out(former).await;

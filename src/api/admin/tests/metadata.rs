@@ -1,7 +1,7 @@
 //! Changes requested from a process with stale metadata, or during an upgrade.
 
 use cluster::NodeId;
-use cluster::features::{BASELINE, RELEASE_0_10, SUPPORTED};
+use cluster::features::{OLDEST, SUPPORTED};
 use cluster::meta::{Change, Member, MemberState, Meta, PolicyDocument};
 
 use super::*;
@@ -72,51 +72,12 @@ async fn a_node_that_was_added_a_moment_ago_can_be_removed_anywhere() {
 async fn a_newer_setting_is_rejected_until_every_member_is_upgraded() {
     let served = serve();
     served.backend.tell(metadata(1, "", &[1]), metadata(1, "", &[1]));
-    let body = json!({ "policy": "[defaults]\ncompress = true" });
-    served.backend.set_feature_version(BASELINE);
+    let body = json!({ "policy": "defaults.fingerprint.ignore = ['header:x-trace']" });
+    served.backend.set_feature_version(OLDEST);
     let (status, response) = served.send("POST", "/v1/admin/policy", "ops", body.clone()).await;
     assert_eq!(status, 409, "{response}");
-    assert!(response["detail"].as_str().unwrap().contains("defaults.compress"), "{response}");
+    assert!(response["detail"].as_str().unwrap().contains("fingerprint.ignore"), "{response}");
     assert!(served.backend.changes().is_empty());
     served.backend.set_feature_version(SUPPORTED);
     assert_eq!(served.send("POST", "/v1/admin/policy", "ops", body).await.0, 200);
-}
-
-/// An older member would take the former name for an operation of its own.
-#[tokio::test]
-async fn former_names_wait_for_their_feature_version() {
-    for (line, version, is_refused) in [
-        ("former_names = []", RELEASE_0_10 - 1, true),
-        ("former_names = ['old']", RELEASE_0_10, false),
-        ("", RELEASE_0_10 - 1, false),
-    ] {
-        let served = serve();
-        served.backend.tell(metadata(1, "", &[1]), metadata(1, "", &[1]));
-        served.backend.set_feature_version(version);
-        let policy = format!("[[operation]]\nmatch = 'POST /a'\n{line}");
-        let body = json!({ "policy": policy, "check": true });
-        let response = served.send("POST", "/v1/admin/policy", "ops", body).await.1.to_string();
-        assert_eq!(
-            response.contains("requires cluster feature version 15"),
-            is_refused,
-            "{response}"
-        );
-    }
-}
-
-#[tokio::test]
-async fn a_policy_change_during_an_upgrade_does_not_accept_unlisted_tenants() {
-    let text = "[auth.trusted_header]\nname = 'X-Tenant'\nclient_names = ['proxy']\n\
-        [defaults]\nisolate = 'tenant'\n";
-    for (version, accepts) in [(BASELINE, false), (SUPPORTED, true)] {
-        let served = serve();
-        served.backend.tell(metadata(1, text, &[1]), metadata(1, text, &[1]));
-        served.backend.set_feature_version(version);
-        let body = json!({ "policy": format!("{text}# edited") });
-        let (status, response) = served.send("POST", "/v1/admin/policy", "ops", body).await;
-        assert_eq!(status, 200, "{response}");
-        let changes = served.backend.changes();
-        let [(_, Change::Policy(stored))] = &changes[..] else { panic!("{changes:?}") };
-        assert_eq!(stored.terms.prefer.contains_key(" unlisted-tenants"), accepts);
-    }
 }

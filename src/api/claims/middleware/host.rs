@@ -1,15 +1,14 @@
 //! Finds the record of a request that has an authority instead of a `Host` header.
 //!
-//! Middleware before 0.4.0 did not report the authority, so its records are named without a host.
+//! Old middleware did not report the authority, so its records are named without a host.
 //! Such a request therefore has two possible records, and uses the one that exists. A new key gets
-//! the name with the host once every process looks for that name.
+//! the name with the host.
 //!
 //! No barrier separates the two names, so a new grant is delivered only if the other name is still
 //! free after the claim. Of two requests that race under different names, at least one yields.
 
 use std::sync::Arc;
 
-use cluster::features::ENVELOPES;
 use futures_util::future::try_join;
 use http::HeaderValue;
 use http::header::HOST;
@@ -117,7 +116,7 @@ async fn select_by_authority(
         return Ok(None);
     }
     let (with, without) = try_join(hosted.occupancy(call), hostless.occupancy(call)).await?;
-    let uses_host = with >= without && (is_upgraded(api) || with != Occupancy::Free);
+    let uses_host = with >= without;
     let (chosen, other) = if uses_host { (hosted, hostless) } else { (hostless, hosted) };
     *incoming = chosen.incoming;
     Ok(Some(other))
@@ -139,18 +138,13 @@ async fn refuse_new_key(api: &Api, call: &Call, request: &Interpretation) -> Res
     let (route, _) = request.incoming.matched(&api.policy);
     let needs_host = is_scoped_by_host(route.settings)
         || api.policy.services.selects_by_host(request.incoming.head.uri.path());
-    let is_checked = needs_host && request.record.is_some() && is_upgraded(api);
+    let is_checked = needs_host && request.record.is_some();
     if is_checked && request.occupancy(call).await? != Occupancy::Live {
         let detail = "this operation's keys depend on the host, and the request has none; for \
                       HTTP/2, upgrade the middleware to 0.4.0 or later";
         return Err(Problem::invalid(detail).may_have_executed());
     }
     Ok(())
-}
-
-/// Whether every process reads the authority.
-fn is_upgraded(api: &Api) -> bool {
-    api.backend.features().active >= ENVELOPES
 }
 
 fn host_of(authority: &str) -> Option<HeaderValue> {

@@ -7,7 +7,6 @@
 
 use std::sync::Arc;
 
-use cluster::features::FRAMEWORK_ROUTES;
 use futures_util::future::try_join_all;
 use http::Uri;
 use protocol::{Record, RecordName};
@@ -69,9 +68,6 @@ impl Routing {
         call: &Call,
         incoming: &mut Arc<Incoming>,
     ) -> Result<(), Problem> {
-        if api.backend.features().active < FRAMEWORK_ROUTES {
-            return Ok(());
-        }
         let Self { path, ignore_case, ignore_trailing_slash, .. } = self.clone();
         let path = path.map(|it| decoded(&it, &incoming.head.uri).unwrap_or(it));
         let (head, received) = (&incoming.head, incoming.head.uri.clone());

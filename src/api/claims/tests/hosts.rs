@@ -1,5 +1,7 @@
 //! Middleware requests that have an authority instead of a `Host` header.
 
+use protocol::{IdempotencyKey, RecordName, RecordStore};
+
 use super::*;
 
 const SCOPED: &str = "[[operation]]\nmatch = 'POST /x'\nscope_by = ['host']";
@@ -8,16 +10,32 @@ const SERVICES: &str = "[[service]]\nname = 'a'\nhosts = ['a.example']\n\
 
 const A: &str = "?authority=A.example:8443";
 const B: &str = "?authority=b.example";
-/// Middleware before 0.4.0.
+/// Middleware that reports no authority.
 const OLD: &str = "";
 
 const RUNS: u64 = 0;
 const REPLAYED: u64 = 201;
 
-fn serve_at(version: u16, settings: &str) -> Served {
-    let served = serve_policy(&format!("{POLICY}\n{settings}"));
-    served.backend.set_feature_version(version);
-    served
+fn serve_with(settings: &str) -> Served {
+    serve_policy(&format!("{POLICY}\n{settings}"))
+}
+
+/// Gives `served` the record that old middleware has stored for the key "k", without a host.
+async fn store_without_host(served: &Served, sub_account: &[&str]) {
+    let plain = serve_with("");
+    plain.backend.set_feature_version(cluster::features::OLDEST);
+    assert_eq!(send(&plain, OLD, "k").await, RUNS);
+    let (name, record) = plain.backend.with_shard(|shard| {
+        let (name, record) = shard.records.iter().next().unwrap();
+        (name.clone(), record.clone())
+    });
+
+    let mut scope = name.scope().unwrap();
+    scope.sub_account = sub_account.iter().map(|value| (*value).to_owned()).collect();
+    let name = RecordName::new(&scope, &IdempotencyKey::from_text("k", 1).unwrap());
+    served.backend.with_shard(|shard| {
+        let Ok(()) = shard.records.replace(&name, None, Some(&record));
+    });
 }
 
 fn request(headers: &[(&str, &str)]) -> Value {
@@ -41,24 +59,23 @@ async fn send(served: &Served, query: &str, key: &str) -> u64 {
 #[tokio::test]
 async fn each_authority_has_the_keys_of_its_host() {
     for settings in [SCOPED, SERVICES] {
-        let served = serve_at(8, settings);
+        let served = serve_with(settings);
         for (query, expected) in [(A, RUNS), (B, RUNS), (A, REPLAYED), (B, REPLAYED), (OLD, 400)] {
             assert_eq!(send(&served, query, "k").await, expected, "{settings} {query}");
         }
         let http1 = request(&[("idempotency-key", "k"), ("host", "a.example")]);
         assert_eq!(served.call("/http", http1).await.body["response"]["status"], REPLAYED);
     }
-    assert_eq!(send(&serve_at(8, ""), OLD, "k").await, RUNS, "the host makes no difference");
+    assert_eq!(send(&serve_with(""), OLD, "k").await, RUNS, "the host makes no difference");
 }
 
 #[tokio::test]
 async fn record_without_a_host_is_found_until_it_expires() {
-    for (settings, first) in [(SCOPED, OLD), (SCOPED, A), (SERVICES, OLD), (SERVICES, A)] {
-        let served = serve_at(7, settings);
-        assert_eq!(send(&served, first, "k").await, RUNS);
-        for (version, query) in [(7, OLD), (7, A), (8, OLD), (8, A)] {
-            served.backend.set_feature_version(version);
-            assert_eq!(send(&served, query, "k").await, REPLAYED, "{version} {query}");
+    for (settings, sub_account) in [(SCOPED, &[""][..]), (SERVICES, &[])] {
+        let served = serve_with(settings);
+        store_without_host(&served, sub_account).await;
+        for query in [OLD, A] {
+            assert_eq!(send(&served, query, "k").await, REPLAYED, "{settings} {query}");
         }
         served.backend.advance(Millis::from_secs(2 * 86_400));
         assert_eq!([send(&served, A, "k").await, send(&served, B, "k").await], [RUNS; 2]);
@@ -66,19 +83,14 @@ async fn record_without_a_host_is_found_until_it_expires() {
 }
 
 #[tokio::test]
-async fn duplicates_that_race_with_the_upgrade_run_once() {
-    let served = serve_at(7, SCOPED);
-    let claim_without_host = served.backend.pause_command();
-    let duplicate = async {
-        claim_without_host.wait().await;
-        served.backend.set_feature_version(8);
-        let seen = send(&served, A, "k").await;
-        claim_without_host.wait().await;
-        seen
+async fn grant_yields_to_a_record_without_a_host_that_appears_during_its_claim() {
+    let served = serve_with(SCOPED);
+    let claim_with_host = served.backend.pause_command();
+    let rival = async {
+        claim_with_host.wait().await;
+        store_without_host(&served, &[""]).await;
+        claim_with_host.wait().await;
     };
-    assert_eq!(tokio::join!(send(&served, A, "k"), duplicate), (409, RUNS));
-    for version in [7, 8] {
-        served.backend.set_feature_version(version);
-        assert_eq!(send(&served, A, "k").await, REPLAYED);
-    }
+    assert_eq!(tokio::join!(send(&served, A, "k"), rival).0, 409);
+    assert_eq!(send(&served, A, "k").await, REPLAYED);
 }

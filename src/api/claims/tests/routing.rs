@@ -98,10 +98,3 @@ async fn listed_target_keeps_its_operation() {
     let served = serve_routes();
     assert_eq!(send(&served, "?path=/required", "/orders", false, 201).await, "pass");
 }
-
-#[tokio::test]
-async fn routing_is_ignored_until_every_process_supports_it() {
-    let served = serve_routes();
-    served.backend.set_feature_version(6);
-    assert_eq!(send(&served, "?path=/shipments", "/a/shipments", false, 201).await, "pass");
-}

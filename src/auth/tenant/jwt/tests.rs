@@ -27,7 +27,6 @@ impl Bench {
         let settings = JwtSettings {
             issuer: ISSUER.to_owned(),
             audiences: vec![AUDIENCE.to_owned()],
-            has_audience_list: false,
             keys: JwtKeys::File(jwks_file),
             tenant: JwtTenant::Claim("tid".to_owned()),
             accepts_id_tokens: false,

@@ -210,9 +210,7 @@ fn counts(view: &RouteView) -> String {
     text + "."
 }
 
-fn finding(Finding { code, seen, meaning, cost, remedy, manual }: &Finding) -> String {
-    // A node of an earlier release sends only `meaning`.
-    let cost = if remedy.is_empty() { meaning } else { cost };
+fn finding(Finding { code, seen, cost, remedy, manual, .. }: &Finding) -> String {
     item(&format!("{code}: {seen}. {cost}"), remedy, manual)
 }
 

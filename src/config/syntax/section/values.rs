@@ -103,10 +103,6 @@ impl<'a> Section<'a> {
         }
     }
 
-    pub(in crate::config) fn is_list(&self, name: &'static str) -> bool {
-        self.raw(name).is_some_and(|found| matches!(found.value, DeValue::Array(_)))
-    }
-
     /// Reads a string or a list of strings.
     pub(in crate::config) fn text_or_texts(
         &self,

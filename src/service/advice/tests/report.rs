@@ -1,6 +1,5 @@
 //! Which routes the report keeps, and which it marks.
 
-use cluster::stats::Values;
 use cluster::{Clock, SystemClock};
 use http::Method;
 
@@ -137,20 +136,6 @@ fn outage_marks_a_route_until_any_process_has_served_it() {
     let ledger = shared(&[&failing, &working]);
     assert_eq!(marked(&ledger, &policy), ["/down", "/reused"]);
     assert_eq!(ledger.routes[&site(&policy, "/moved")].total().refusals.len(), 2);
-}
-
-#[test]
-fn outage_of_an_older_process_is_not_hidden_by_an_earlier_success() {
-    let row = |counts: &str| {
-        let site = r#"{"service":null,"path":"/pay","method":"POST"}"#;
-        Values::from([(format!(r#"route:[{site},{{"requests":1,{counts}}}]"#), 1)])
-    };
-    for (executed_at, is_marked) in [(4, true), (6, false)] {
-        let mut ledger = Ledger::default();
-        ledger.merge(&row(r#""refusals":{"upstream-unreachable":1},"last_seen":5"#), true);
-        ledger.merge(&row(&format!(r#""executed_at":{executed_at}"#)), true);
-        assert_eq!(marked(&ledger, &policy("")).len(), usize::from(is_marked));
-    }
 }
 
 #[test]

@@ -249,7 +249,7 @@ impl MemoryBackend {
     ) -> Result<CommandOutput, SubmitError> {
         let qualifier = match command {
             Command::Claim(_) | Command::Import(_) | Command::Expire { .. } => self.qualifier,
-            Command::Resolve { .. } if self.store().stores_annex() => Some(Qualifier::KeepDetails),
+            Command::Resolve { .. } => Some(Qualifier::KeepDetails),
             _ => None,
         };
         let output = self.commit(command, qualifier).await?;

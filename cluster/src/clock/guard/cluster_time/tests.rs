@@ -60,7 +60,7 @@ impl Nodes {
                     guard.sample(peer.own, round);
                     guard.observe(peer.own, peer.report(), boot);
                 }
-                guard.review(true);
+                guard.review();
             }
         }
     }

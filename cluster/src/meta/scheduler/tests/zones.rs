@@ -6,11 +6,11 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::features::SHARD_SETS;
-use crate::legacy::tests::round_trip;
 use crate::meta::{
     Home, LayoutChange, LayoutProposal, MetaCommand, NamingsChange, PlacementError, PolicyDocument,
     Proposal, Refusal, SetSpec, SetUse,
 };
+use crate::untagged::tests::round_trip;
 
 /// The shards of the home "h" are the first ones.
 const HOME_SHARDS: u16 = 4;

@@ -57,7 +57,7 @@ pub(super) fn write(path: &Path, bytes: &[u8], len: usize) {
 
 /// The newest journal in `dir`.
 pub(super) fn journal(dir: &Path) -> PathBuf {
-    super::legacy::journal::list(dir).unwrap().pop().unwrap().1
+    super::shared_keyspace::journal::list(dir).unwrap().pop().unwrap().1
 }
 
 /// The ways in which a crash can corrupt unsynced data.

@@ -38,7 +38,7 @@ impl Format1 {
         for obsolete in [GENERATION - 1, GENERATION + 1] {
             put(b'r', obsolete, format!("own-{}", number + 1).as_bytes(), vec![1]);
         }
-        let head = legacy::Head { generation: GENERATION, meta: counter.to_vec().into() };
+        let head = shared_keyspace::Head { generation: GENERATION, meta: counter.to_vec().into() };
         batch.insert(&self.keyspace, [b'h', 0, 3], codec::encode(codec::RECORDS_HEAD, &head));
         batch.commit().unwrap();
     }

@@ -1,6 +1,5 @@
 //! The calls with which operators inspect and change the cluster.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -44,8 +43,8 @@ impl MemoryBackend {
         _: &str,
         _: ScanCursor,
         _: Instant,
-    ) -> Result<Option<ScanPage>, SubmitError> {
-        Ok(None)
+    ) -> Result<ScanPage, SubmitError> {
+        Err(SubmitError::NoLeader)
     }
 
     pub(crate) async fn search(
@@ -206,14 +205,6 @@ impl MemoryBackend {
         _: ShardCommand,
         _: Instant,
     ) -> Result<ShardPosition, SubmitError> {
-        Err(SubmitError::NoLeader)
-    }
-
-    pub(crate) async fn operations(
-        &self,
-        _: ShardId,
-        _: Instant,
-    ) -> Result<BTreeSet<(String, String)>, SubmitError> {
         Err(SubmitError::NoLeader)
     }
 }

@@ -1,7 +1,6 @@
 //! After any traffic, the patched policy treats every request as before, but for its timeouts.
 //!
-//! A seed gives a policy, the symptoms that processes report, and lines of the kinds that a node of
-//! 0.10.0 sends.
+//! A seed gives a policy and the symptoms that processes report.
 
 use std::iter;
 use std::path::Path;
@@ -16,7 +15,6 @@ use serde_json::json;
 
 use super::{Patch, applied, parsed};
 use crate::api::responses::{AdviceList, AdviceView};
-use crate::cli::policy::advice::screen::screen;
 use crate::config::Policy;
 use crate::service::advice::ledger::Ledger;
 use crate::service::advice::{Entry, Site, Symptom};
@@ -67,21 +65,6 @@ const PATHS: [&str; 10] = [
     "/v1/a/b",
     "/wp1",
     "/strange",
-];
-
-/// `ROUTE` stands for a label.
-const LINES_OF_0_10: [&str; 11] = [
-    "[[operation]]\nmatch = 'ROUTE'\nstore = { 404 = 'release' }",
-    "[[operation]]\nmatch = 'ROUTE'\ntenant = 'app'",
-    "[[operation]]\nmatch = 'ROUTE'\nreferences = ['/strange']",
-    "[[operation]]\nmatch = 'ROUTE'\nanswer_within = '60s'\nmax_execution = '900s'",
-    "[[operation]]\nmatch = 'ROUTE'\nanswer_within = '1s'\nmax_execution = '11s'",
-    "[[operation]]\nmatch = 'ROUTE'\nmax_execution = '90s'\nstream = true",
-    "[[operation]]\nmatch = 'ROUTE'\nmax_execution = '90s'\n[defaults]\nrequired = true",
-    "[[operation]]\nmatch = 'POST /worker-jobs/strange'\nname = 'strange'\nscope = 'route'",
-    "[defaults]\nheaders = ['idempotency-key', 'x-strange']",
-    "[auth.passthrough]\nfrom = ['header:authorization', 'cookie:strange']",
-    "--set gateway.max_request_body=8MiB",
 ];
 
 fn pick<T: Clone>(random: &mut StdRng, choices: &[T]) -> T {
@@ -151,13 +134,6 @@ fn present_advice(random: &mut StdRng, policy: &Policy) -> Vec<AdviceView> {
     AdviceList::new(&ledger, policy).advice
 }
 
-fn older_advice(random: &mut StdRng, policy: &Policy) -> AdviceView {
-    let lines = pick(random, &LINES_OF_0_10).replace("ROUTE", &site(random, policy).route());
-    let commands = "oncegate records export --status 404 | sed '2,$s/^/forgotten/' >stuck.csv";
-    let entry = Entry { lines: Some(lines), commands: Some(commands.into()), ..Entry::default() };
-    AdviceView { entry, ..AdviceView::default() }
-}
-
 /// All that the policy decides about a request, and apart from that its two timeouts.
 fn treatment(policy: &Policy, method: &Method, path: &str) -> (String, [u64; 2]) {
     let route = policy.matching(method, path);
@@ -176,10 +152,7 @@ fn check(seed: u64) -> bool {
     let text = policy_text(random);
     let before = parsed(&text);
 
-    let mut advice = present_advice(random, &before);
-    assert_eq!(screen(&mut advice, Some(&before)), 0, "seed {seed} offers what the CLI withholds");
-    advice.extend(iter::repeat_with(|| older_advice(random, &before)).take(20));
-    screen(&mut advice, Some(&before));
+    let advice = present_advice(random, &before);
     for Entry { remedy, condition, lines, commands, .. } in advice.iter().map(|it| &it.entry) {
         let offered = format!("{remedy} {condition} {lines:?} {commands:?}");
         let has_label = offered.contains("POST /{id}");

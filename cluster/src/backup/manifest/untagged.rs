@@ -1,4 +1,4 @@
-//! The manifest formats of releases 0.1.0 to 0.3.0. Each appends fields to the one before.
+//! Reads the manifest formats without tagged sections. Each appends fields to the one before.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use protocol::machine::ShardExtension;
 
 use super::{MAGIC, Manifest, ManifestAnnex, Origin, ShardEntry};
 use crate::codec;
-use crate::codec::sealed::{SealedError, seal, unseal};
+use crate::codec::sealed::{SealedError, unseal};
 use crate::meta::{Constants, PolicyDocument, SealedConstants, ShardSet};
 use crate::raft::ShardState;
 
@@ -18,28 +18,6 @@ pub(crate) type WithConstants = (Plain, Constants);
 pub(crate) type Extended = (WithConstants, Vec<ShardExtension>, Option<Origin>, Bytes);
 pub(crate) type WithSets = (Extended, Vec<ShardSet>);
 pub(crate) type WithAnnex = (WithSets, SealedConstants, Option<Entry>);
-
-/// Writes the fields that release 0.3.0 knows, in the oldest format that holds them.
-pub(super) fn encode(it: &Manifest) -> Vec<u8> {
-    let entry = |it: &ShardEntry| (it.file.clone(), it.state, it.records, it.bytes, it.sha256);
-    let shards: BTreeMap<_, _> = it.shards.iter().map(|(id, shard)| (id, entry(shard))).collect();
-    let plain = (&it.cluster, it.shard_count, it.at, it.restored, &it.policy, shards);
-    let extensions: Vec<_> = it.shards.values().map(|shard| &shard.extension).collect();
-    let has_extensions = extensions.iter().any(|it| **it != ShardExtension::default());
-    let extended = (&plain, &it.constants, extensions, it.origin, &it.namings);
-    if it.annex != ManifestAnnex::default() {
-        let audit = it.annex.audit.as_ref().map(entry);
-        seal(MAGIC, codec::BACKUP_WITH_ANNEX, &(extended, &it.sets, &it.annex.sealed, audit))
-    } else if !it.sets.is_empty() {
-        seal(MAGIC, codec::BACKUP_WITH_SETS, &(extended, &it.sets))
-    } else if it.origin.is_some() || !it.namings.is_empty() || has_extensions {
-        seal(MAGIC, codec::EXTENDED_BACKUP, &extended)
-    } else if !it.constants.is_empty() {
-        seal(MAGIC, codec::BACKUP_WITH_CONSTANTS, &(&plain, &it.constants))
-    } else {
-        seal(MAGIC, codec::BACKUP, &plain)
-    }
-}
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Manifest, SealedError> {
     match bytes.get(MAGIC.len()).copied() {
@@ -84,20 +62,29 @@ fn with_annex((rest, sealed, audit): WithAnnex) -> Manifest {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::sealed::seal;
 
     #[test]
-    fn each_field_selects_the_format_that_introduced_it() {
-        let mut manifest = Manifest::default();
-        let mut check = |format: u8, change: fn(&mut Manifest)| {
-            change(&mut manifest);
-            let (old, new) = (manifest.encode(), seal(MAGIC, codec::ENVELOPE, &manifest));
-            assert_eq!(old[MAGIC.len()], format);
-            assert_eq!(Manifest::decode(&old).unwrap(), manifest);
-            assert_eq!(Manifest::decode(&new).unwrap(), manifest);
-        };
-        check(codec::BACKUP, |it| it.shard_count = 4);
-        check(codec::BACKUP_WITH_CONSTANTS, |it| it.constants = [("a".into(), [1; 32])].into());
-        check(codec::EXTENDED_BACKUP, |it| it.namings = "namings".into());
-        check(codec::BACKUP_WITH_ANNEX, |it| it.annex.sealed = [("b".into(), "c".into())].into());
+    fn each_format_gives_the_fields_that_it_adds() {
+        fn check(format: u8, stored: &impl serde::Serialize, expected: &Manifest) {
+            assert_eq!(Manifest::decode(&seal(MAGIC, format, stored)).unwrap(), *expected);
+            assert_eq!(Manifest::decode(&expected.encode()).unwrap(), *expected);
+        }
+
+        let mut manifest = Manifest { shard_count: 4, ..Manifest::default() };
+        let stored: Plain = (String::new(), 4, manifest.at, 0, None, BTreeMap::new());
+        check(codec::BACKUP, &stored, &manifest);
+
+        manifest.constants = [("a".into(), [1; 32])].into();
+        let stored: WithConstants = (stored, manifest.constants.clone());
+        check(codec::BACKUP_WITH_CONSTANTS, &stored, &manifest);
+
+        manifest.namings = "namings".into();
+        let stored: Extended = (stored, Vec::new(), None, manifest.namings.clone());
+        check(codec::EXTENDED_BACKUP, &stored, &manifest);
+
+        manifest.annex.sealed = [("b".into(), "c".into())].into();
+        let stored: WithAnnex = ((stored, Vec::new()), manifest.annex.sealed.clone(), None);
+        check(codec::BACKUP_WITH_ANNEX, &stored, &manifest);
     }
 }

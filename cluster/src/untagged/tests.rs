@@ -6,35 +6,34 @@ use protocol::annex::{Lookup, LookupResult, QuarantineRule};
 use protocol::cause::Cause;
 use protocol::command::Grant;
 use protocol::machine::MemoryRecords;
+use protocol::naming::Qualifier;
 use protocol::record::{OnUnknown, Retention};
 use protocol::untagged::{RecordPolicy, RequestDigest, Verdict};
 use protocol::{
-    Fence, Fingerprint, HolderId, Machine, Millis, RecordName, RecordStore, ReleaseEvidence,
-    ShardPosition, Timestamp, Token,
+    Fence, Fingerprint, HolderId, Machine, Millis, RecordName, RecordStore, ShardPosition,
+    Timestamp, Token,
 };
 use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::codec::Encoding;
-use crate::codec::version_for;
-use crate::features::{ENVELOPES, RECORD_ANNEX};
 
 const GRANT: Grant = Grant { fence: Fence::new(0, 1), token: Token::new([3; 16]) };
 
 /// Decodes `value` from both encodings, which must agree.
 pub(crate) fn round_trip<T: Enveloped + PartialEq + Debug>(value: &T) -> T {
-    let old = T::decode(&value.encode(Encoding::Legacy)).unwrap();
-    assert_eq!(old, T::decode(&value.encode(Encoding::Envelope)).unwrap());
+    let old = T::decode(&value.encode_as(Encoding::Untagged)).unwrap();
+    assert_eq!(old, T::decode(&value.encode_as(Encoding::Envelope)).unwrap());
     old
 }
 
-/// Converts `old` to an envelope and back, and returns both encodings.
-fn upgraded<T: Enveloped>(old: &[u8]) -> (Vec<u8>, Vec<u8>) {
+/// Converts `old` to an envelope, which must lose nothing.
+fn upgraded<T: Enveloped>(old: &[u8]) -> Vec<u8> {
     let value = T::decode(old).unwrap();
-    let envelope = value.encode(Encoding::Envelope);
-    let back = T::decode(&envelope).unwrap().encode_legacy().expect("an old value has an old form");
-    assert_eq!(back, value.encode(Encoding::Legacy));
-    (envelope, back)
+    let envelope = value.encode_as(Encoding::Envelope);
+    let back = T::decode(&envelope).unwrap();
+    assert_eq!(back.encode_as(Encoding::Untagged), value.encode_as(Encoding::Untagged));
+    envelope
 }
 
 fn short(digest: Sha256) -> String {
@@ -89,10 +88,10 @@ fn fields_of_version_7_keep_their_bytes_in_both_encodings() {
     let (mut old, mut new) = (Sha256::new(), Sha256::new());
     for (batch, record) in life() {
         let (batch, record) = (encode(codec::BATCH, &batch), encode(codec::RECORD, &record));
-        for ((envelope, back), bytes) in
+        assert_eq!(Record::decode(&record).unwrap().encode_untagged().unwrap(), record);
+        for (envelope, bytes) in
             [(upgraded::<LogEntry>(&batch), batch), (upgraded::<Record>(&record), record)]
         {
-            assert_eq!(back, bytes);
             old.update(bytes);
             new.update(envelope);
         }
@@ -111,7 +110,7 @@ fn envelopes_of_existing_values_never_change() {
         for name in names {
             let format = formats().into_iter().find(|format| format.name == *name).unwrap();
             for old in (0..1000).filter_map(|seed| (format.sample)(&bytes(seed))) {
-                digest.update(upgraded::<T>(&old).0);
+                digest.update(upgraded::<T>(&old));
             }
         }
         short(digest)
@@ -119,8 +118,6 @@ fn envelopes_of_existing_values_never_change() {
     let found = [
         digest::<Record>(&["record"]),
         digest::<LogEntry>(&["batch", "extended batch"]),
-        digest::<Forward>(&["command on its way", "forwarded qualified command"]),
-        digest::<Response<CommandOutput>>(&["answer to a command"]),
         digest::<crate::meta::Proposal>(&[
             "meta proposal",
             "namings proposal",
@@ -136,53 +133,27 @@ fn envelopes_of_existing_values_never_change() {
     ];
     assert_eq!(
         found,
-        [
-            "3c92462ac4c5364b",
-            "f3790d55e538aad0",
-            "caa6712a747e7366",
-            "00eecf56dab2fcbd",
-            "98df07a1430fe7ef",
-            "a95e6fd757bd92da"
-        ]
+        ["3c92462ac4c5364b", "f3790d55e538aad0", "98df07a1430fe7ef", "a95e6fd757bd92da"]
     );
 }
 
 #[test]
 fn value_without_an_old_form_is_written_as_an_envelope() {
     let mut record = Record::from(life().remove(1).1);
-    assert_eq!(version_for(&record), RECORD_ANNEX);
     // The old format has room for a cause only beside the details.
     let Record::Live(generation) = &mut record else { panic!("{record:?}") };
     generation.print.set_details(Vec::new()).unwrap();
-    assert_eq!(Encoding::of(&record.encode(Encoding::Legacy)), Encoding::Envelope);
-    assert_eq!((version_for(&record), round_trip(&record)), (ENVELOPES, record));
-}
-
-#[test]
-fn release_reaches_an_old_leader_without_its_evidence() {
-    let command =
-        Command::Release { name: name(), grant: GRANT, evidence: ReleaseEvidence::Holder };
-    let forward = Forward { command: Cow::Borrowed(&command), qualifier: None, timeout_ms: 9 };
-    let old: PlainForward = decode(codec::FORWARD, &forward.encode(Encoding::Legacy)).unwrap();
-    assert_eq!(old, (protocol::untagged::Command::Release { name: name(), grant: GRANT }, 9));
-    assert_eq!(*Forward::decode(&forward.encode(Encoding::Envelope)).unwrap().command, command);
+    assert_eq!(Encoding::of(&record.encode_as(Encoding::Untagged)), Encoding::Envelope);
+    assert_eq!(round_trip(&record), record);
 }
 
 #[test]
 fn unknown_or_repeated_section_is_refused() {
-    let mut bytes = Record::from(life().remove(0).1).encode(Encoding::Envelope);
+    let mut bytes = Record::from(life().remove(0).1).encode_as(Encoding::Envelope);
     assert_eq!(bytes.pop(), Some(0));
     assert!(matches!(Record::decode(&bytes), Err(CodecError::Truncated)));
     for tag in [5, 200] {
         let error = Record::decode(&[&bytes[..], &[tag, 1, 0]].concat()).unwrap_err().to_string();
         assert!(error.contains(&format!("unexpected tag {tag} in Generation")), "{error}");
     }
-}
-
-#[test]
-fn record_with_a_newer_cause_needs_version_8() {
-    let mut record = Record::from(life().remove(1).1);
-    let Record::Live(generation) = &mut record else { panic!("{record:?}") };
-    generation.cause = Some(Cause::HandlerError);
-    assert_eq!(version_for(&record), ENVELOPES);
 }
