@@ -52,7 +52,7 @@ ask() {
 replace() {
     local node=$1 program=$2 others
     others=$(for other in 1 2 3; do [[ $other == "$node" ]] || api "$other"; done | paste -sd ,)
-    "$new" bench claims --api "$others" --connections 8 --seconds "$seconds" --warm-up 0 &
+    "$new" bench claims --api-key "$(<"$dir/api.key")" --api "$others" --connections 8 --seconds "$seconds" --warm-up 0 &
     local load=$!
     sleep 1
     kill -TERM "$(<"$dir/$node.pid")"
@@ -114,7 +114,7 @@ sleep 10
 echo "-- upgrading the gateway, with claims at all nodes"
 start_gateway "$new"
 gateway_ready
-"$new" bench claims --api "$(api 1),$(api 2),$(api 3)" --connections 8 --seconds 15 --warm-up 0
+"$new" bench claims --api-key "$(<"$dir/api.key")" --api "$(api 1),$(api 2),$(api 3)" --connections 8 --seconds 15 --warm-up 0
 [[ $(feature_version active) == "$(feature_version supported)" ]] || fail "the feature version was not raised"
 verify 4
 
