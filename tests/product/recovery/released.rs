@@ -2,6 +2,8 @@
 //!
 //! `scripts/release/fixtures.sh` writes the archives in `tests/fixtures`.
 
+mod three_nodes;
+
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -55,7 +57,11 @@ struct Journal {
 pub(crate) fn unpack(release: &str, upstream: &Upstream) -> Cluster {
     let gateway = if release.ends_with("-encrypted") { ENCRYPTION } else { "" }.to_owned();
     let setup = Setup::single(String::new(), upstream.address).with_16_shards();
-    let cluster = Setup { gateway, ..setup }.prepare();
+    unpack_into(release, Setup { gateway, ..setup })
+}
+
+fn unpack_into(release: &str, setup: Setup) -> Cluster {
+    let cluster = setup.prepare();
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let archive = File::open(fixtures.join(format!("{release}.tar.zst"))).unwrap();
     let mut tar = Command::new("tar");
