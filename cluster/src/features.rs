@@ -92,8 +92,11 @@ pub const LATE_RESPONSES: u16 = 20;
 /// Adds lookups by a unique reference or a route's parameter, and their ambiguous results.
 pub const UNIQUE_REFERENCES: u16 = 20;
 
+/// Adds claims that keep another credential from the key of a released request.
+pub const CALLER_TAGS: u16 = 21;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = LATE_RESPONSES;
+pub const SUPPORTED: u16 = CALLER_TAGS;
 
 /// Refuses a peer whose newest `version` is below the window. Both sides log the error.
 pub(crate) fn require_window(version: u16) -> Result<(), String> {

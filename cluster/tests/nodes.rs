@@ -103,6 +103,7 @@ fn claim_as(seen: ShardPosition, key: &str, attempt: &str) -> Command {
         provisional: false,
         quarantine: None,
         keeps_attempts: false,
+        caller_tag_bytes: 0,
         lookup_max_age: None,
         journal: None,
         token: Token::new(rand::random()),

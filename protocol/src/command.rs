@@ -374,6 +374,9 @@ pub struct Claim {
     pub terms: RecordPolicy,
     /// Whether a takeover starts a [lineage](super::lineage). Needs feature version 8.
     pub keeps_attempts: bool,
+    /// How many leading bytes of the fingerprint stand for the caller, if the API gets a derived
+    /// key, and otherwise 0. See [`lineage`](crate::lineage). Needs feature version 21.
+    pub caller_tag_bytes: u8,
     /// Set if a reconciler looks up indeterminate requests up to this age. While it does, the claim
     /// is told to retry. Needs feature version 8.
     pub lookup_max_age: Option<Millis>,

@@ -88,6 +88,7 @@ envelope! { struct Claim {
     5 @ 8 => keeps_attempts,
     6 @ 8 => lookup_max_age,
     7 @ 8 => journal,
+    8 @ 21 => caller_tag_bytes,
 }}
 
 envelope! { struct Import {

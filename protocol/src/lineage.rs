@@ -10,6 +10,9 @@
 //! - A claim with the fingerprint of a released request takes its identity. *Prevents:* the
 //!   provider sees a new key and charges again.
 //! - A claim whose query has other escapes first adopts that fingerprint. *Prevents:* the same.
+//! - A claim with another credential is refused while a released request keeps its derived key.
+//!   It may be that request's retry after a token refresh, or another user's request. *Prevents:*
+//!   the retry gets a new key, or the other user gets the first one's payment.
 //! - Any other claim gets a new identity, and the record keeps the released one. *Prevents:* the
 //!   provider answers with another request's payment, or the first request loses its key.
 //! - A holder's release returns the record to its released state. *Prevents:* a 429 or a refused
@@ -207,6 +210,19 @@ impl Lineage {
     pub(crate) fn in_other_context(&self, claim: &Claim) -> Option<&RequestDigest> {
         let released = self.released.iter().filter(|it| it.operation == claim.operation);
         released.map(|it| &it.digest).find(|it| it.differs_only_in_context(&claim.print))
+    }
+
+    /// A released request of another caller that still has its derived key, unless `claim` repeats
+    /// a released request itself.
+    pub(crate) fn of_other_caller(&self, claim: &Claim) -> Option<&RequestDigest> {
+        let own = &claim.print;
+        let tag = own.fingerprint.digest.get(..usize::from(claim.caller_tag_bytes))?;
+        if self.released.iter().any(|known| known.is_of(own, claim.operation.as_deref())) {
+            return None;
+        }
+        let with_keys = self.released.iter().filter(|identity| identity.key_fence.is_some());
+        let mut digests = with_keys.map(|identity| &identity.digest);
+        digests.find(|stored| !stored.fingerprint.digest.starts_with(tag))
     }
 
     /// The first attempts show how an incident began, and the last ones how it ended.

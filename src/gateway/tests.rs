@@ -32,6 +32,7 @@ mod passthrough;
 mod profiles;
 mod protobuf_keys;
 mod refresh;
+mod released_keys;
 mod scarce_memory;
 mod serving;
 mod shadow;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use cluster::features::CALLER_TAGS;
 use http::HeaderMap;
 use protocol::fingerprint::OutlineKey;
 use protocol::record::{OnUnknown, RecordPolicy};
@@ -10,7 +11,7 @@ use protocol::{
 };
 
 use super::backend::Store;
-use super::claim_input::{ClaimContent, ClaimInput};
+use super::claim_input::{Binding, ClaimContent, ClaimInput};
 use super::context::Context;
 use super::details::{Details, NewDetails, Origin, UpstreamKey, own_gateway};
 use super::journal::Proof;
@@ -228,8 +229,9 @@ impl<'a> ClaimBuilder<'a> {
         let Identity { tenant, credential } = &record.identity;
         // Under "stable", only the pieces of a cookie may tell the callers of one name apart.
         let is_name_shared = record.pieces.is_some() && !record.is_bound;
+        let binding = record.binding();
         let input = input
-            .bound_to(record.binding())
+            .bound_to(binding)
             .in_context(self.context)
             .meeting_foreign(record.is_foreign)
             .sharing_with_bound(shares_with_unverified(policy, route, tenant, credential))
@@ -239,6 +241,9 @@ impl<'a> ClaimBuilder<'a> {
         input.note_escapes(&mut request_digest);
         let name = name(&request_digest.fingerprint);
         let lookup = route.settings.reconcile.as_ref();
+        // Any other upstream key is the same for every request with this name.
+        let is_derived = matches!(record.upstream_key, Some(ForwardedKey::Derived { .. }));
+        let tagged = binding.filter(|_| is_derived && store.supports(CALLER_TAGS));
         let token = Token::new(rand::random());
         let claim = Claim {
             holder: match self.attempt {
@@ -253,6 +258,7 @@ impl<'a> ClaimBuilder<'a> {
             lease: self.lease,
             terms: self.terms,
             keeps_attempts: true,
+            caller_tag_bytes: tagged.map_or(0, Binding::tag_bytes),
             lookup_max_age: lookup.map(|it| it.max_age),
             naming: self.policy.naming_version(),
             token,

@@ -49,6 +49,7 @@ fn claim() -> Claim {
             expires_unknown: false,
         },
         keeps_attempts: true,
+        caller_tag_bytes: 0,
         lookup_max_age: None,
         naming: 0,
         token: GRANT.token,

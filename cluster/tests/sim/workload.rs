@@ -454,6 +454,7 @@ pub(super) fn claim(
         provisional: false,
         quarantine: None,
         keeps_attempts: is_resumed(&name.key),
+        caller_tag_bytes: 0,
         journal: is_resumed(&name.key).then(|| Box::new(journal)),
         lookup_max_age: None,
         operation: None,

@@ -81,12 +81,14 @@ struct CompactClaim {
     provisional: bool,
     lookup_max_age: Option<Millis>,
     journal: Option<Box<JournalClaim>>,
+    caller_tag_bytes: u8,
 }
 
 envelope! { struct CompactClaim {
     request, seen, naming, provisional;
     1 @ 12 => lookup_max_age,
     2 @ 12 => journal,
+    3 @ 21 => caller_tag_bytes,
 }}
 
 impl CompactClaim {
@@ -103,6 +105,7 @@ impl CompactClaim {
             lease,
             terms,
             keeps_attempts: true,
+            caller_tag_bytes,
             lookup_max_age,
             naming,
             token,
@@ -113,11 +116,12 @@ impl CompactClaim {
         };
         let request = Request { token, holder, print, terms, lease, operation, search_terms };
         let request = request.compact()?;
-        Some(Self { request, seen, naming, provisional, lookup_max_age, journal })
+        Some(Self { request, seen, naming, provisional, lookup_max_age, journal, caller_tag_bytes })
     }
 
     fn expand(self, name: RecordName) -> Claim {
-        let Self { request, seen, naming, provisional, lookup_max_age, journal } = self;
+        let Self { request, seen, naming, provisional, lookup_max_age, journal, caller_tag_bytes } =
+            self;
         let Request { token, holder, print, terms, lease, operation, search_terms } =
             request.expand();
         Claim {
@@ -132,6 +136,7 @@ impl CompactClaim {
             lease,
             terms,
             keeps_attempts: true,
+            caller_tag_bytes,
             lookup_max_age,
             naming,
             token,

@@ -21,7 +21,8 @@ pub(super) fn claim(context: &Context, row: Row<'_>, claim: &Claim) -> Decision 
             if let Some(stored) = lineage
                 .incomparable_with(claim)
                 .or_else(|| lineage.rejection_against(claim))
-                .or_else(|| lineage.in_other_context(claim)) =>
+                .or_else(|| lineage.in_other_context(claim))
+                .or_else(|| lineage.of_other_caller(claim)) =>
         {
             Decision::keep(Outcome::Reused { stored: Box::new(stored.clone()) })
         }

@@ -183,6 +183,7 @@ fn applied_of(
         provisional: false,
         quarantine: None,
         keeps_attempts: false,
+        caller_tag_bytes: 0,
         journal: None,
         lookup_max_age: None,
         lease: generation.lease,

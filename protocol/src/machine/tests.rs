@@ -168,6 +168,7 @@ fn claim(key: &str, attempt: u8) -> Command {
         provisional: false,
         quarantine: None,
         keeps_attempts: false,
+        caller_tag_bytes: 0,
         journal: None,
         lookup_max_age: None,
         lease: Millis::new(10_000),

@@ -46,6 +46,7 @@ impl Shard {
             provisional: false,
             quarantine: None,
             keeps_attempts: false,
+            caller_tag_bytes: 0,
             journal: None,
             lookup_max_age: None,
             lease: LEASE,

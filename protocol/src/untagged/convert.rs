@@ -158,6 +158,7 @@ impl From<old::Claim> for new::Claim {
             provisional: it.print.is_provisional(),
             quarantine: it.print.quarantine_rule(),
             keeps_attempts: false,
+            caller_tag_bytes: 0,
             journal: None,
             lookup_max_age: None,
             print: it.print.into(),

@@ -105,6 +105,7 @@ impl Cluster {
             },
             naming: 0,
             keeps_attempts: true,
+            caller_tag_bytes: 0,
             lookup_max_age: None,
             token: Token::new([0; 16]),
             journal: journal.map(Box::new),

@@ -193,6 +193,7 @@ impl World {
             },
             naming: 0,
             keeps_attempts: false,
+            caller_tag_bytes: 0,
             lookup_max_age: None,
             token: Token::new([0; 16]),
             journal: Some(Box::new(journal)),

@@ -11,6 +11,7 @@
 //!
 //! Two requests may also have one fingerprint and different contexts. Such a pair is either two
 //! requests, which must not share a derived key, or one, which must not get a second.
+//! The same holds for two requests that differ only in a token, which their fingerprints start with.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -46,13 +47,14 @@ enum Bug {
     HolderReleaseEndsLineage,
     ReleasedNameIsFree,
     CensusSkipsReleased,
-    /// The rule of release 0.10.0.
+    /// The rule before feature version 16.
     EscapesNotCompared,
     EarlierDetailsNotCompared,
     NothingRuledOut,
     ExactMatchLoses,
     ContextNotCompared,
     ContextInFingerprint,
+    CallersNotCompared,
 }
 
 impl Bug {
@@ -73,9 +75,11 @@ struct Sent {
     request: u8,
     spelling: u8,
     context: u8,
+    /// 0 if the fingerprint is bound to no caller.
+    token: u8,
 }
 
-const FIRST: Sent = Sent { request: 0, spelling: 0, context: 0 };
+const FIRST: Sent = Sent { request: 0, spelling: 0, context: 0, token: 0 };
 const SECOND: Sent = Sent { request: 1, ..FIRST };
 
 /// An attempt that reached the provider.
@@ -143,6 +147,9 @@ impl World {
             usual + if self.bug == Bug::ContextInFingerprint { 100 * sent.context } else { 0 };
         let mut digest =
             RequestDigest::from(Fingerprint { version: 1, digest: [usual + sent.spelling; 32] });
+        if sent.token > 0 {
+            digest.fingerprint.digest[0] = 200 + sent.token;
+        }
         digest.set_details(vec![usual]).unwrap();
         if self.bug != Bug::ContextNotCompared {
             digest.set_context(vec![sent.context]);
@@ -199,9 +206,18 @@ impl World {
         let forgets_spelling = self.is_upgraded && self.bug == Bug::ExactMatchLoses;
         claim.print =
             self.digest(if forgets_spelling { Sent { spelling: 9, ..sent } } else { sent });
+        claim.caller_tag_bytes = u8::from(sent.token > 0 && self.bug != Bug::CallersNotCompared);
 
         loop {
             match self.apply(Command::Claim(claim.clone()), qualifier) {
+                Outcome::Reused { stored }
+                    if sent.token > 0 && stored.fingerprint.digest[0] != 200 + sent.token =>
+                {
+                    let is_free = self.record(number).unwrap().generation().is_none();
+                    let is_rival = |call: &Call| call.sent.token != sent.token;
+                    self.was_refused |= is_free && !self.calls.iter().any(is_rival);
+                    return self;
+                }
                 Outcome::Reused { stored } if stored.differs_only_in_context(&claim.print) => {
                     // Only a request that may have charged can keep another from a free key.
                     let is_free = self.record(number).unwrap().generation().is_none();
@@ -300,10 +316,12 @@ impl World {
             let (same, others): (Vec<&Call>, Vec<_>) =
                 earlier.partition(|other| other.sent.request == sent.request);
             found.extend(others.iter().any(|other| other.key == *key).then_some(SHARED));
-            let is_mixed = |it: &&Call| it.key == *key && it.sent.context != sent.context;
+            let sender = |sent: Sent| (sent.context, sent.token);
+            let is_mixed = |it: &&Call| it.key == *key && sender(it.sent) != sender(*sent);
             found.extend(same.iter().any(is_mixed).then_some(MIXED));
 
-            let known = Vec::from_iter(same.iter().filter(|it| *is_upgraded || it.sent == *sent));
+            let is_alike = |other: Sent| Sent { token: sent.token, ..other } == *sent;
+            let known = Vec::from_iter(same.iter().filter(|it| *is_upgraded || is_alike(it.sent)));
             let is_new_key = !known.is_empty() && known.iter().all(|other| other.key != *key);
             found.extend(is_new_key.then_some(TWICE));
 
@@ -402,7 +420,16 @@ fn other_context_neither_shares_a_derived_key_nor_gets_a_second() {
     }
 }
 
-/// Replicas of release 0.10.0 decide these claims too.
+#[test]
+fn refreshed_token_neither_shares_a_derived_key_nor_gets_a_second() {
+    let first = Sent { token: 1, ..FIRST };
+    let requests = [first, Sent { token: 2, ..FIRST }, Sent { token: 1, ..SECOND }];
+    let start = |bug| World { bug, naming: Naming::Retired, ..World::default() };
+    assert_eq!(explore(start(Bug::None), &requests), (BTreeSet::new(), GRANTS_MAX));
+    assert!(explore(start(Bug::CallersNotCompared), &requests).0.contains(TWICE));
+}
+
+/// Logs from before feature version 16 hold such claims.
 #[test]
 fn claim_from_before_the_upgrade_matches_only_its_own_spelling() {
     let key_of = |world: World, sent| world.claim(sent, true).holder.unwrap().0.key;

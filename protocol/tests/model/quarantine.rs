@@ -131,6 +131,7 @@ impl World {
             provisional: false,
             quarantine: rule,
             keeps_attempts: false,
+            caller_tag_bytes: 0,
             journal: None,
             lookup_max_age: None,
             lease: LEASE,

@@ -99,6 +99,7 @@ impl Config {
             provisional: is_provisional,
             quarantine: None,
             keeps_attempts: false,
+            caller_tag_bytes: 0,
             journal: None,
             lookup_max_age: None,
             lease: LEASE,

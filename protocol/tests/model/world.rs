@@ -205,6 +205,7 @@ impl World {
             provisional: false,
             quarantine: None,
             keeps_attempts: false,
+            caller_tag_bytes: 0,
             journal: None,
             lookup_max_age: None,
             lease: Millis::new(config.lease),

@@ -161,6 +161,7 @@ impl Attempt {
             provisional: false,
             quarantine: None,
             keeps_attempts: false,
+            caller_tag_bytes: 0,
             journal: None,
             lookup_max_age: None,
             lease: LEASE,

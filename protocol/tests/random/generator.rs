@@ -120,6 +120,7 @@ impl Generator {
             provisional: false,
             quarantine: None,
             keeps_attempts: false,
+            caller_tag_bytes: 0,
             journal: None,
             lookup_max_age: None,
             lease: Millis::new(self.pick(&[0, 2000, 3000, 5000, 10_000, 20_000])),

@@ -133,6 +133,7 @@ impl Script {
             provisional: false,
             quarantine: None,
             keeps_attempts: false,
+            caller_tag_bytes: 0,
             journal: None,
             lookup_max_age: None,
             lease: span(words.or("lease", "10s")),

@@ -217,6 +217,7 @@ fn claim(facts: &Facts, name: RecordName) -> Claim {
         provisional: false,
         quarantine: None,
         keeps_attempts: false,
+        caller_tag_bytes: 0,
         journal: None,
         lookup_max_age: None,
         lease: Millis::new(pick(facts, "ask", &[LEASE, LEASE + 2])),

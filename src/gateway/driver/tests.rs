@@ -86,6 +86,7 @@ impl Bench {
             provisional: false,
             quarantine: None,
             keeps_attempts: false,
+            caller_tag_bytes: 0,
             journal: None,
             lookup_max_age: None,
             lease: self.operation.lease,

@@ -10,10 +10,10 @@ use sha2::{Digest, Sha256};
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 
 /// The length of a credential's tag.
-const TAG_BYTES: usize = 8;
+const TAG_BYTES: u8 = 8;
 
 /// The length of a tag that also covers the pieces of a split cookie.
-const PIECES_TAG_BYTES: usize = 12;
+const PIECES_TAG_BYTES: u8 = 12;
 
 /// Stands for the credential in the tag of every caller whom only pieces tell from others.
 const SPLIT_COOKIE: &str = "split cookie";
@@ -22,7 +22,7 @@ const SPLIT_COOKIE: &str = "split cookie";
 pub(crate) struct Binding {
     /// Starts with the tag.
     caller: [u8; 32],
-    tag_bytes: usize,
+    tag_bytes: u8,
 }
 
 impl Binding {
@@ -39,14 +39,14 @@ impl Binding {
         // The same credential without the pieces must see another caller, also in a process that
         // knows of no pieces. A request without a binding sees one only in an anonymous tag.
         let stand_in = if is_bound { SPLIT_COOKIE } else { ANONYMOUS_CREDENTIAL };
-        caller[..TAG_BYTES].copy_from_slice(Self::to_credential(stand_in).tag());
+        caller[..TAG_BYTES.into()].copy_from_slice(Self::to_credential(stand_in).tag());
         Self { caller, tag_bytes: PIECES_TAG_BYTES }
     }
 
     /// Turns the digest of a request into that of this caller's request.
     pub(super) fn apply(&self, digest: &mut [u8; 32]) {
         *digest = Sha256::digest([self.caller, *digest].as_flattened()).into();
-        digest[..self.tag_bytes].copy_from_slice(self.tag());
+        digest[..self.tag_bytes.into()].copy_from_slice(self.tag());
     }
 
     /// Whether a stored request has this binding.
@@ -54,8 +54,13 @@ impl Binding {
         stored.fingerprint.digest.starts_with(self.tag())
     }
 
+    /// How many leading bytes of a bound fingerprint stand for the caller.
+    pub(crate) fn tag_bytes(self) -> u8 {
+        self.tag_bytes
+    }
+
     fn tag(&self) -> &[u8] {
-        &self.caller[..self.tag_bytes]
+        &self.caller[..self.tag_bytes.into()]
     }
 }
 

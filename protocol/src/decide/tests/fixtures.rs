@@ -85,6 +85,7 @@ pub(super) fn retry() -> Claim {
         provisional: false,
         quarantine: None,
         keeps_attempts: false,
+        caller_tag_bytes: 0,
         journal: None,
         lookup_max_age: None,
         lease: like.lease,

@@ -9,6 +9,7 @@ fn journaled(attempt: u8, seen: u64, now: Timestamp) -> Command {
         name,
         naming: 0,
         keeps_attempts: true,
+        caller_tag_bytes: 0,
         lookup_max_age: None,
         operation: None,
         holder: HolderId::of(b"tests", &[attempt]),

@@ -105,6 +105,7 @@ impl World {
             journal: Some(Box::new(journal)),
             naming: 0,
             keeps_attempts: true,
+            caller_tag_bytes: 0,
             lookup_max_age: None,
             operation: None,
             print: Fingerprint { version: 1, digest: [1; 32] }.into(),

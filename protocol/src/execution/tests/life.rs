@@ -238,6 +238,7 @@ pub(super) fn claim(lease: u64, seen: ShardPosition) -> Claim {
         provisional: false,
         quarantine: None,
         keeps_attempts: false,
+        caller_tag_bytes: 0,
         journal: None,
         lookup_max_age: None,
         lease: Millis::new(lease),

@@ -113,6 +113,7 @@ impl Shard {
                 provisional: false,
                 quarantine: None,
                 keeps_attempts: journal.is_some(),
+                caller_tag_bytes: 0,
                 journal: journal.cloned().map(Box::new),
                 lookup_max_age: None,
                 lease: Millis::new(LEASE),

@@ -65,6 +65,7 @@ impl Shard {
             provisional: false,
             quarantine: rule,
             keeps_attempts: false,
+            caller_tag_bytes: 0,
             journal: None,
             lookup_max_age: None,
             lease: Millis::from_secs(2),

@@ -292,6 +292,7 @@ impl Shard {
             journal: operation.resumes.then(|| Box::new(journal)),
             naming: 0,
             keeps_attempts: true,
+            caller_tag_bytes: 0,
             lookup_max_age: operation.lookup_max_age,
             operation: None,
             print: Fingerprint { version: 1, digest: [1; 32] }.into(),

@@ -1,0 +1,63 @@
+//! Tests who may use a key after an operator has released its unknown outcome.
+
+use protocol::command::Verdict;
+use protocol::lineage::Handover;
+use protocol::{Command, ReleaseEvidence};
+
+use super::callers::{ALICE, passthrough, post, reply};
+use super::client::Served;
+use super::stub::Stub;
+use crate::service::backend::tests::Kind;
+
+const REFRESHED: &str = "authorization: Token alice-refreshed";
+const PAYMENT: &str = r#"{"amount":1}"#;
+
+/// A gateway at which the outcome of Alice's payment was unknown, and has been released.
+async fn released(forwarded_key: &str, handover: Handover) -> (Served, Stub) {
+    let api = Stub::always(reply(504, "", "")).await;
+    let forward = format!("[defaults]\nforward = {{ key = '{forwarded_key}' }}\n");
+    let served = Served::new(&api, &(passthrough("rotating") + &forward)).await;
+    post(&served, ALICE, PAYMENT).await;
+    served.backend.until(Kind::Unknown, 1).await;
+
+    let (name, fence) = served.backend.with_shard(|shard| {
+        let (name, record) = shard.records.iter().next().unwrap();
+        (name.clone(), record.generation().unwrap().fence)
+    });
+    served.backend.decide(Command::Resolve {
+        name,
+        fence,
+        verdict: Verdict::Released(ReleaseEvidence::Operator),
+        by: "ops".into(),
+        reason: "not in the database".into(),
+        force: true,
+        handover,
+    });
+    (served, api)
+}
+
+#[tokio::test]
+async fn refreshed_token_is_refused_and_the_first_one_keeps_its_derived_key() {
+    let (served, api) = released("derived", Handover::SameKey).await;
+    let refused = post(&served, REFRESHED, PAYMENT).await;
+    assert_eq!(refused.problem(), (422, "key-reused".into()));
+    assert!(String::from_utf8_lossy(&refused.body).contains("other-credential"));
+
+    post(&served, ALICE, PAYMENT).await;
+    let seen = api.seen();
+    assert_eq!(seen.len(), 2);
+    assert_eq!(seen[0].one("idempotency-key"), seen[1].one("idempotency-key"));
+}
+
+#[tokio::test]
+async fn request_that_cannot_lose_a_derived_key_runs() {
+    for (forwarded_key, handover, caller, body) in [
+        ("derived", Handover::SameKey, ALICE, r#"{"amount":2}"#),
+        ("derived", Handover::NewKey, REFRESHED, PAYMENT),
+        ("raw", Handover::SameKey, REFRESHED, PAYMENT),
+    ] {
+        let (served, api) = released(forwarded_key, handover).await;
+        post(&served, caller, body).await;
+        assert_eq!(api.seen().len(), 2, "{forwarded_key}, {handover:?}, {caller}");
+    }
+}
