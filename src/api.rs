@@ -15,9 +15,10 @@ use claims::lease_stats::LeaseStats;
 use crate::admission::BodyMemory;
 use crate::auth::admin::Admins;
 use crate::auth::tenant::Tenants;
+use crate::config::RuntimeSettings;
+use crate::config::naming::ClusterPolicy;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::config::terms::{self, TermsPage};
-use crate::config::{Policy, RuntimeSettings};
 use crate::problem::{Code, Problem};
 use crate::service::audit::Imports;
 use crate::service::backend::Store;
@@ -43,7 +44,7 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// State shared by the handlers.
 pub(crate) struct Api {
     backend: Store,
-    policy: Arc<Policy>,
+    policy: Arc<ClusterPolicy>,
     tenants: Tenants,
     admins: Admins,
     rates: RateLimits,
@@ -77,12 +78,12 @@ impl ProcessState {
 pub(crate) fn router(
     process: &mut ProcessState,
     backend: Store,
-    policy: Arc<Policy>,
+    policy: Arc<ClusterPolicy>,
     metrics: PrometheusHandle,
     memory: BodyMemory,
 ) -> Router {
     let (tenants, admins) =
-        (Tenants::new(&policy), Admins::new(&policy).with_local(process.local_admin));
+        (policy.authenticator(), Admins::new(&policy).with_local(process.local_admin));
     admins.inherit(&process.admins);
     process.admins = admins.clone();
     let backend = backend.under_policy(&policy);

@@ -208,14 +208,6 @@ pub struct Policy {
     pub(crate) tenant_headers: Vec<HeaderName>,
     /// Assigns requests to services.
     pub(crate) services: policy::services::Services,
-    /// The version of the record naming scheme.
-    naming: u64,
-    /// How earlier policies named the records that may still exist.
-    pub(crate) former: Arc<naming::FormerNamings>,
-    /// The shard sets of its homes.
-    pub(crate) sets: naming::SetNames,
-    /// After a restore, how each operation compares with the policies since the backup.
-    pub(crate) precedents: naming::Precedents,
     /// The base directory for relative paths.
     folder: PathBuf,
     pub(crate) encryption: encryption::EncryptionPolicy,

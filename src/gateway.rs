@@ -58,8 +58,9 @@ pub(crate) use upstream::Upstreams;
 
 use crate::admission::{BodyMemory, ExecutionSlots, Rivals};
 use crate::auth::tenant::{AuthUpstream, Tenants};
+use crate::config::naming::ClusterPolicy;
 use crate::config::terms::TermsPage;
-use crate::config::{GatewaySettings, Policy, RouteMatch};
+use crate::config::{GatewaySettings, RouteMatch};
 use crate::net::listener::{Client, HeaderProbe};
 use crate::problem::{Audience, Problem};
 use crate::service::advice::Advisor;
@@ -97,7 +98,7 @@ pub(crate) struct Gateway {
 
 struct Shared {
     backend: Store,
-    policy: Arc<Policy>,
+    policy: Arc<ClusterPolicy>,
     tenants: Tenants,
     rates: RateLimits,
     rivals: Rivals,
@@ -113,7 +114,7 @@ impl Gateway {
     /// Creates a gateway that submits claims to `backend` and charges bodies to `memory`.
     pub(crate) fn new(
         backend: Store,
-        policy: Arc<Policy>,
+        policy: Arc<ClusterPolicy>,
         tenants: Tenants,
         settings: GatewaySettings,
         memory: BodyMemory,
@@ -134,7 +135,7 @@ impl Gateway {
 
     /// Creates a gateway for a new policy that shares this one's connection pool and limits on
     /// executions and memory.
-    pub(crate) fn under(&self, policy: Arc<Policy>, tenants: Tenants) -> Self {
+    pub(crate) fn under(&self, policy: Arc<ClusterPolicy>, tenants: Tenants) -> Self {
         tenants.inherit(&self.shared.tenants);
         let Shared { backend, settings, resources, .. } = &*self.shared;
         Self::over(backend.clone(), policy, tenants, settings.clone(), resources.clone())
@@ -150,7 +151,7 @@ impl Gateway {
 
     fn over(
         backend: Store,
-        policy: Arc<Policy>,
+        policy: Arc<ClusterPolicy>,
         tenants: Tenants,
         settings: GatewaySettings,
         resources: Resources,

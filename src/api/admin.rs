@@ -24,8 +24,9 @@ use super::claims::{BODY_MAX, SUBMIT_TIMEOUT};
 use super::record_view::unnamed_operation;
 use crate::auth::admin::Principal;
 use crate::auth::tenant::Identity;
+use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::CALLER_PREFIX;
-use crate::config::{KEY_MAX, Mode, Policy, Role, RouteMatch};
+use crate::config::{KEY_MAX, Mode, Role, RouteMatch};
 use crate::net::body::buffer;
 use crate::problem::Problem;
 use crate::service::audit::check_reason;
@@ -151,7 +152,7 @@ impl Api {
 
 /// An authenticated admin request with its buffered body.
 struct Call<'a> {
-    policy: &'a Policy,
+    policy: &'a ClusterPolicy,
     admin: Principal,
     body: Bytes,
     /// The request deadline.
@@ -290,7 +291,7 @@ impl<'a> Target<'a> {
     /// against the right settings.
     async fn learn_operation(
         &mut self,
-        policy: &'a Policy,
+        policy: &'a ClusterPolicy,
         backend: &Store,
         deadline: Instant,
     ) -> Result<(), Problem> {
@@ -304,7 +305,7 @@ impl<'a> Target<'a> {
     }
 }
 
-fn named(policy: &Policy, name: RecordName) -> Result<Target<'_>, Problem> {
+fn named(policy: &ClusterPolicy, name: RecordName) -> Result<Target<'_>, Problem> {
     if name.is_too_long() {
         return Err(not_an_id());
     }

@@ -9,7 +9,7 @@ use http::{StatusCode, Uri};
 use serde_json::json;
 
 use super::{Api, json};
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::service::backend::Store;
 
 /// The unauthenticated liveness endpoint.
@@ -60,7 +60,7 @@ pub(crate) fn fails_for_upstream(backend: &Store, uri: &Uri) -> bool {
 }
 
 /// Why this process cannot serve claims under `policy`, whatever the state of the cluster.
-pub(crate) fn policy_fault(backend: &Store, policy: &Policy) -> Option<String> {
+pub(crate) fn policy_fault(backend: &Store, policy: &ClusterPolicy) -> Option<String> {
     let unreadable = || policy.disabled.all_operations().then(|| UNREADABLE_POLICY.to_owned());
     backend.missing_key(policy).or_else(unreadable)
 }

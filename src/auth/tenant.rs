@@ -24,6 +24,7 @@ use ring::digest::SHA256;
 pub(crate) use cookie_pieces::may_hold_credential;
 pub(crate) use credentials::{Credentials, cookies, unnamed_pieces};
 pub(crate) use delegated::has_long_token;
+pub(crate) use former::identifies_alike;
 pub(crate) use forward::AuthUpstream;
 use forward::Forwarder;
 use jwt::{Bearer, TokenVerifier};
@@ -115,13 +116,20 @@ pub(crate) enum Use {
 
 impl Tenants {
     /// Indexes the tenants of a policy and starts watching its JWKS file, if any.
-    pub(crate) fn new(policy: &Policy) -> Self {
+    ///
+    /// `replaced` are the policies of the previous key schemes, newest first. `suspended_keys` are
+    /// the digests of the API keys whose change awaits its barrier.
+    pub(crate) fn new<'a>(
+        policy: &Policy,
+        replaced: impl Iterator<Item = &'a Policy>,
+        suspended_keys: HashSet<[u8; 32]>,
+    ) -> Self {
         let auth = &policy.auth;
         let mut known = Registry {
             tokens: policy.auth.jwt.as_ref().map(TokenVerifier::new),
             forwarder: auth.forward.as_ref().map(Forwarder::new),
             auth: auth.clone(),
-            suspended_keys: policy.former.suspended_keys.clone(),
+            suspended_keys,
             is_incomplete: policy.disabled.tenants,
             ..Registry::default()
         };
@@ -139,7 +147,7 @@ impl Tenants {
                 known.credentials.insert(credential.api_key_sha256, credential_of_key);
             }
         }
-        known.former = former::methods(policy, &known);
+        known.former = former::methods(policy, replaced, &known);
         Self { shared: Arc::new(known) }
     }
 

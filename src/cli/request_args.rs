@@ -15,6 +15,7 @@ use http::{HeaderName, HeaderValue, Method, Request, Uri};
 use protocol::policy::ResponseSource;
 
 use super::{CliError, print_warnings, read_text};
+use crate::config::naming::ClusterPolicy;
 use crate::config::{ConfigError, Policy};
 use crate::gateway::dry_run::BODY_BYTES_MAX;
 use crate::service::policy::refuse_empty;
@@ -65,12 +66,12 @@ enum AnswersFrom {
 
 impl RequestArgs {
     /// Loads the policy with its text, and prints its warnings.
-    pub(super) fn load_policy(&self) -> Result<(Policy, String), CliError> {
+    pub(super) fn load_policy(&self) -> Result<(ClusterPolicy, String), CliError> {
         let text = read_text(&self.policy)?;
         refuse_empty(&self.policy, &text).map_err(ConfigError::from)?;
         let (policy, warnings) = Policy::parse(&self.policy, &text)?;
         print_warnings(&warnings);
-        Ok((policy, text))
+        Ok((policy.into(), text))
     }
 
     pub(super) fn request(&self) -> Result<Request<Bytes>, CliError> {

@@ -27,12 +27,14 @@
 
 mod ancestry;
 mod changes;
+mod cluster_policy;
 mod document;
 mod former;
 mod isolation;
 mod links;
 mod paths;
 mod precedents;
+mod scopes;
 mod sets;
 mod tenant_moves;
 #[cfg(test)]
@@ -40,7 +42,8 @@ mod tests;
 mod workers;
 
 pub(crate) use ancestry::Ancestry;
-pub(crate) use changes::{Barrier, PolicyChange, identifies_alike};
+pub(crate) use changes::{Barrier, PolicyChange};
+pub(crate) use cluster_policy::ClusterPolicy;
 pub(crate) use document::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory, RULES_MAX};
 pub(crate) use former::{FormerNamings, FormerPolicy, NO_BOUNDARY, NamingEnd};
 pub(crate) use links::LinkedName;

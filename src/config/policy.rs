@@ -5,13 +5,13 @@ pub(super) mod admins;
 mod audit;
 pub(super) mod cors;
 pub(super) mod homes;
+mod known_routes;
 pub(crate) mod lookalikes;
 pub(super) mod lookup;
 mod no_callers;
 pub(crate) mod reserved;
 pub(crate) mod route_lists;
 pub(super) mod routes;
-mod scopes;
 pub(crate) mod services;
 pub(super) mod settings_digest;
 pub(super) mod tenant_blocks;
@@ -156,10 +156,6 @@ pub(super) fn read(section: &Section<'_>, tenant_blocks: &[&str]) -> Option<Poli
         admins,
         sso,
         services,
-        naming: 0,
-        former: Default::default(),
-        sets: Default::default(),
-        precedents: Default::default(),
         encryption,
         audit_retention: audit_retention?,
         folder: section.findings.file().parent().unwrap_or(Path::new("")).to_owned(),

@@ -1,12 +1,10 @@
 //! A request's matched operation and key scope.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use protocol::Scope;
 
-use super::naming::SetNames;
 use super::policy::lookalikes::Lookalikes;
 use super::policy::reserved::{CALLER_PREFIX, ROTATING_CREDENTIAL};
 use super::policy::services;
@@ -43,9 +41,6 @@ pub struct RouteMatch<'a> {
     pub(super) auth: &'a AuthSettings,
     /// The service, which is also the prefix of `name`.
     pub(crate) service: Option<&'a str>,
-    /// Home names by tenant.
-    pub(super) at_home: &'a HashMap<String, String>,
-    pub(super) sets: &'a SetNames,
 }
 
 impl<'a> RouteMatch<'a> {
@@ -64,7 +59,7 @@ impl<'a> RouteMatch<'a> {
     }
 
     /// The scope of this operation's keys for a credential of a tenant, and the values of the
-    /// fields that [`OperationSettings::scope_by`] lists.
+    /// fields that [`OperationSettings::scope_by`] lists. The caller adds the shard set.
     pub fn scope(&self, tenant: &str, credential: &str, mut sub_account: Vec<String>) -> Scope {
         let credential = self.key_space(credential).map(str::to_owned);
         if self.settings.scope == KeyScope::Account {
@@ -72,10 +67,7 @@ impl<'a> RouteMatch<'a> {
         }
         Scope {
             tenant: tenant.to_owned(),
-            home: self
-                .sets
-                .of_home(self.at_home.get(tenant).map(String::as_str))
-                .map(str::to_owned),
+            home: None,
             sub_account,
             credential,
             operation: match self.settings.scope {

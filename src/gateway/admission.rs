@@ -34,8 +34,9 @@ impl Gateway {
         matched: &RouteMatch<'_>,
     ) -> Result<Identity, Problem> {
         let (backend, callers) = (&self.shared.backend, &matched.settings.callers);
+        let is_revoked = |digest: &_| self.shared.policy.former.has_revoked(digest);
         if journal::may_be_lost(backend, matched.settings) {
-            self.shared.tenants.refuse_revoked_key(head, callers, &self.shared.policy)?;
+            self.shared.tenants.refuse_revoked_key(head, callers, is_revoked)?;
         }
         if matched.may_move_money() {
             // If the session has just switched accounts, a cached identity would give the key
@@ -47,7 +48,7 @@ impl Gateway {
         let identity =
             tenants.identify(head, callers, backend.wall(), backend.credential_key()).await?;
         if self.leaves_quarantine(head, matched, &identity) {
-            tenants.refuse_revoked_key(head, callers, &self.shared.policy)?;
+            tenants.refuse_revoked_key(head, callers, is_revoked)?;
         }
         Ok(identity)
     }

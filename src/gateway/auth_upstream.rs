@@ -10,11 +10,11 @@ use http_body_util::{BodyExt, Limited};
 
 use super::upstream::{Reply, SendError, Upstream, Upstreams};
 use crate::auth::tenant::AuthUpstream;
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::net::header_case::HeaderCase;
 
 pub(super) struct ApiReplicas {
-    pub(super) policy: Arc<Policy>,
+    pub(super) policy: Arc<ClusterPolicy>,
     pub(super) upstreams: Arc<Upstreams>,
 }
 

@@ -19,7 +19,8 @@ use self::body::FieldKey;
 pub(super) use self::body::{BodyFacts, Buffered};
 use super::prefix;
 use super::request::{refuse_hidden, reject_duplicate_content_type};
-use crate::config::{JournalDeclaration, OperationSettings, Policy, RouteMatch};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{JournalDeclaration, OperationSettings, RouteMatch};
 use crate::net::listener::validate;
 use crate::problem::Problem;
 use crate::protocols::{Extent, Message, Role};
@@ -33,7 +34,7 @@ use crate::service::traffic::OperationTraffic;
 #[derive(Clone, Copy)]
 pub(super) struct Routed<'a> {
     pub(super) entry: EntryPoint,
-    pub(super) policy: &'a Policy,
+    pub(super) policy: &'a ClusterPolicy,
     pub(super) route: &'a RouteMatch<'a>,
     pub(super) head: &'a Parts,
     /// The path that selected `route`.
@@ -194,7 +195,7 @@ impl<'a> Routed<'a> {
     /// For a request whose own path selected `route`.
     pub(super) fn new(
         entry: EntryPoint,
-        policy: &'a Policy,
+        policy: &'a ClusterPolicy,
         route: &'a RouteMatch<'a>,
         head: &'a Parts,
     ) -> Self {

@@ -7,8 +7,9 @@ use protocol::Timestamp;
 pub(crate) use super::decision::Reason;
 use super::decision::{Buffered, Decision, EntryPoint, Facts, Pass, Routed, decide};
 use crate::admission::{BodyMemory, Reservation};
-use crate::auth::tenant::{Identity, Tenants};
-use crate::config::{Policy, RouteMatch};
+use crate::auth::tenant::Identity;
+use crate::config::RouteMatch;
+use crate::config::naming::ClusterPolicy;
 use crate::net::body::decompress::Content;
 use crate::problem::Problem;
 use crate::service::claim_input::HttpRequest;
@@ -43,9 +44,14 @@ pub(crate) enum Identification {
 }
 
 impl<'a> DryRun<'a> {
-    pub(crate) async fn of(policy: &'a Policy, head: &Parts, body: &Bytes, now: Timestamp) -> Self {
+    pub(crate) async fn of(
+        policy: &'a ClusterPolicy,
+        head: &Parts,
+        body: &Bytes,
+        now: Timestamp,
+    ) -> Self {
         let route = policy.matching_request(&head.method, head.uri.path(), &head.headers);
-        let tenants = Tenants::new(policy);
+        let tenants = policy.authenticator();
         let identified = tenants.identify_offline(head, &route.settings.callers, now).await;
         let (caller, identification) = match identified {
             Ok((caller, None)) => (caller, Identification::Known),

@@ -32,8 +32,9 @@ use super::response::render;
 use super::store_policy::StorePolicy;
 use crate::admission::BodyMemory;
 use crate::auth::tenant::Identity;
+use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
-use crate::config::{CallerKind, Mode, OperationSettings, Policy, RouteMatch};
+use crate::config::{CallerKind, Mode, OperationSettings, RouteMatch};
 use crate::net::body::decompress::Content;
 use crate::net::json_rpc::Call;
 use crate::net::offload;
@@ -86,7 +87,7 @@ pub(crate) struct Forwarding {
 
 impl Incoming {
     /// The request's operation, and the headers to add to every response.
-    pub(crate) fn matched<'a>(&self, policy: &'a Policy) -> (RouteMatch<'a>, HeaderMap) {
+    pub(crate) fn matched<'a>(&self, policy: &'a ClusterPolicy) -> (RouteMatch<'a>, HeaderMap) {
         let (route, sent) = (self.route(policy), &self.head.headers);
         let (request, mut added) =
             (self.routed(policy, &route), route.settings.echo.of_request(sent));
@@ -103,18 +104,18 @@ impl Incoming {
         self.route_path.as_deref().unwrap_or(self.head.uri.path())
     }
 
-    fn route<'a>(&self, policy: &'a Policy) -> RouteMatch<'a> {
+    fn route<'a>(&self, policy: &'a ClusterPolicy) -> RouteMatch<'a> {
         policy.matching_request(&self.head.method, self.path(), &self.head.headers)
     }
 
-    fn routed<'a>(&'a self, policy: &'a Policy, route: &'a RouteMatch<'a>) -> Routed<'a> {
+    fn routed<'a>(&'a self, policy: &'a ClusterPolicy, route: &'a RouteMatch<'a>) -> Routed<'a> {
         Routed { entry: EntryPoint::Middleware, policy, route, head: &self.head, path: self.path() }
     }
 
     /// Finds the request's record, or the reason to let it [`pass`].
     pub(crate) async fn locate(
         self: &Arc<Self>,
-        policy: &Arc<Policy>,
+        policy: &Arc<ClusterPolicy>,
         store: &Store,
         deadline: Instant,
     ) -> Result<Result<Located, Pass>, Problem> {
@@ -207,7 +208,7 @@ impl Incoming {
     /// Builds the claim of the request's record.
     pub(crate) fn prepare(
         &self,
-        policy: &Policy,
+        policy: &ClusterPolicy,
         Located { mut record, store, subject, .. }: Located,
         context: Option<Context>,
     ) -> Result<(PreparedClaim, Store, Forwarding), Problem> {

@@ -310,7 +310,8 @@ impl<'a> Observer<'a> {
             let (request, policy) =
                 (self.request(&caller).await?, Arc::clone(&self.gateway.shared.policy));
             offload::run(request.content.body.len(), move || {
-                NamedRecord::keyless(&request.route(&policy), &caller, &request)
+                let set = policy.set_of(&caller.tenant);
+                NamedRecord::keyless(&request.route(&policy), &caller, &request, set)
                     .map(|it| (it, request))
             })
             .await

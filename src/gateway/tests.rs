@@ -46,6 +46,7 @@ mod tls;
 
 use std::path::Path;
 
+use crate::config::naming::ClusterPolicy;
 use crate::config::{OperationSettings, Policy};
 
 /// The API key of the tenant `acme`, and its SHA-256.
@@ -53,14 +54,14 @@ const API_KEY: &str = "acme-key";
 const API_KEY_SHA256: &str = "afacab3575137afa4e00d9cbcafcb14c9ae25f779d964eb0ea5b2c4eb5dfd163";
 
 /// A policy with the tenant `acme` and these operations.
-pub(in crate::gateway) fn policy(operations: &str) -> Policy {
+pub(in crate::gateway) fn policy(operations: &str) -> ClusterPolicy {
     let text = format!(
         "{operations}\n[[tenant]]\nname = \"acme\"\n\
          credentials = [{{ name = \"web\", api_key_sha256 = \"{API_KEY_SHA256}\", \
          use = [\"gateway\"] }}]\n",
     );
     match Policy::parse_at_startup(Path::new("policy.toml"), &text) {
-        Ok((policy, _)) => policy,
+        Ok((policy, _)) => policy.into(),
         Err(refused) => panic!("{refused:?}"),
     }
 }

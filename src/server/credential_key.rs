@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::net::shutdown::Stop;
 use crate::service::backend::Store;
 
@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// no quorum by the time of the first request.
 pub(super) async fn maintain(
     backend: Store,
-    mut policies: watch::Receiver<Option<Arc<Policy>>>,
+    mut policies: watch::Receiver<Option<Arc<ClusterPolicy>>>,
     mut edge: Stop,
 ) {
     let work = async {

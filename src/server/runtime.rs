@@ -20,8 +20,8 @@ use super::memory::MemoryPlan;
 use super::open_files::ConnectionLimits;
 use super::{ServerError, backup, credential_key, public_health, service_checks, systemd};
 use crate::admission::{ExecutionSlots, usage};
-use crate::auth::tenant::Tenants;
-use crate::config::{GatewaySettings, Policy, RuntimeSettings};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{GatewaySettings, RuntimeSettings};
 use crate::gateway::{self, Gateway, Upstreams};
 use crate::net::listener;
 use crate::net::listener::{GLOBAL_QUEUE_INTERVAL, PinnedThreads, Port, Routes};
@@ -47,7 +47,7 @@ const ACCEPT_QUEUE: u32 = 4096;
 pub(crate) type PolicyVersion = watch::Receiver<u64>;
 
 /// The policy that the API serves, once it has one.
-pub(crate) type LoadedPolicy = watch::Receiver<Option<Arc<Policy>>>;
+pub(crate) type LoadedPolicy = watch::Receiver<Option<Arc<ClusterPolicy>>>;
 
 /// A node and its control thread. Its shards run on engine threads, its API on HTTP threads.
 pub(crate) struct HostedNode {
@@ -258,8 +258,8 @@ impl HostedGateway {
         usage::publish(move || vec![published.usage()]);
         memory.bodies.publish_queues(&client);
         let (finish_within, store) = (settings.finish_within, backend.clone());
-        let first = move |policy: Arc<Policy>| -> Gateway {
-            let tenants = Tenants::new(&policy);
+        let first = move |policy: Arc<ClusterPolicy>| -> Gateway {
+            let tenants = policy.authenticator();
             Gateway::new(
                 store.clone(),
                 policy,
@@ -312,7 +312,7 @@ impl HostedGateway {
         tokio::spawn(watch_policy(backend.clone(), folder, move |policy, version| {
             let next = match &*sender.borrow() {
                 Some((present, _)) => {
-                    Gateway::under(present, Arc::clone(&policy), Tenants::new(&policy))
+                    Gateway::under(present, Arc::clone(&policy), policy.authenticator())
                 }
                 None => first(Arc::clone(&policy)),
             };

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::api::record_view::time;
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::config::process::webhook::WebhookSettings;
 use crate::net::outbound::Outbound;
 use crate::service::next::Forecast;
@@ -43,7 +43,7 @@ pub(crate) async fn run(
     client: Client,
     cluster: String,
     settings: WebhookSettings,
-    policy: watch::Receiver<Option<Arc<Policy>>>,
+    policy: watch::Receiver<Option<Arc<ClusterPolicy>>>,
 ) {
     let http = Outbound::external(settings.tls.as_ref());
     let mut backoff = POLL_INTERVAL;
@@ -73,7 +73,7 @@ pub(crate) async fn run(
 }
 
 /// How many records of the queue wait for an operator, or `None` if they cannot all be read.
-async fn count_for_operator(client: &Client, policy: Option<Arc<Policy>>) -> Option<usize> {
+async fn count_for_operator(client: &Client, policy: Option<Arc<ClusterPolicy>>) -> Option<usize> {
     let forecast = Forecast::new(&client.clone().into(), &policy?);
     let deadline = Instant::now() + COUNT_TIMEOUT;
     let mut count = 0;

@@ -19,7 +19,7 @@ use protocol::naming::Qualifier;
 use protocol::{Claim, Command, CommandOutput, Record, RecordName};
 
 use super::encryption::Encryption;
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 
 /// Reads [`Store::boot`].
 pub(crate) type BootClock = Arc<dyn Fn() -> Duration + Send + Sync>;
@@ -64,7 +64,7 @@ impl Store {
     }
 
     /// This store with the key digests and required key of `policy`.
-    pub(crate) fn under_policy(&self, policy: &Policy) -> Self {
+    pub(crate) fn under_policy(&self, policy: &ClusterPolicy) -> Self {
         match self {
             Self::Cluster(client, encryption) => {
                 Self::Cluster(client.clone(), encryption.under(policy))

@@ -17,7 +17,8 @@ use super::details::{Details, NewDetails, Origin, UpstreamKey, own_gateway};
 use super::journal::Proof;
 use super::naming::{ForwardedKey, NamedRecord};
 use crate::auth::tenant::{Identity, has_long_token, requires_match, shares_with_unverified};
-use crate::config::{Policy, RouteMatch};
+use crate::config::RouteMatch;
+use crate::config::naming::ClusterPolicy;
 use crate::problem::{Code, Problem};
 
 /// A claim that is ready to submit.
@@ -29,7 +30,7 @@ pub(crate) struct PreparedClaim {
 
 /// Builds a claim from an operation's settings.
 pub(crate) struct ClaimBuilder<'a> {
-    policy: &'a Policy,
+    policy: &'a ClusterPolicy,
     route: &'a RouteMatch<'a>,
     record: &'a NamedRecord,
     attempt: Option<&'a str>,
@@ -44,7 +45,7 @@ pub(crate) struct ClaimBuilder<'a> {
 impl<'a> ClaimBuilder<'a> {
     /// Starts a claim of `record`, with the settings of `route` in the active `policy`.
     pub(crate) fn new(
-        policy: &'a Policy,
+        policy: &'a ClusterPolicy,
         route: &'a RouteMatch<'a>,
         record: &'a NamedRecord,
     ) -> Self {
@@ -271,7 +272,7 @@ impl<'a> ClaimBuilder<'a> {
 }
 
 /// Refuses to create records if this process lacks an encryption key that the policy requires.
-pub(crate) fn require_keys(store: &Store, policy: &Policy) -> Result<(), Problem> {
+pub(crate) fn require_keys(store: &Store, policy: &ClusterPolicy) -> Result<(), Problem> {
     let Some(reason) = store.missing_key(policy) else { return Ok(()) };
     Err(Problem::new(Code::ConfigMismatch, reason).retry_after(Millis::from_secs(1)))
 }

@@ -28,9 +28,9 @@ use self::envelope::{
 };
 pub(crate) use self::envelope::{put_field, take_field};
 pub(crate) use self::key_check::KeyCheck;
-use crate::config::Policy;
 use crate::config::encryption::{EncryptionPolicy, EncryptionSettings};
 use crate::config::keyring::{KeyId, Keyring};
+use crate::config::naming::ClusterPolicy;
 use crate::net::file_watch::{Files, Watched};
 use crate::telemetry::metrics::api::DECRYPTION_FAILURES;
 
@@ -104,7 +104,7 @@ impl Encryption {
         opened.map_err(|error| report(name, &error)).ok()
     }
 
-    pub(super) fn under(&self, policy: &Policy) -> Self {
+    pub(super) fn under(&self, policy: &ClusterPolicy) -> Self {
         let keys = policy.former.digest_keys(policy.encryption.digest_key);
         let naming = policy.naming_version();
         let former = (!keys.is_empty()).then(|| Arc::new(FormerDigests { keys, naming }));

@@ -14,7 +14,8 @@ use protocol::{Command, Millis, RecordName, Timestamp};
 pub(crate) use self::operation::ResumingOperation;
 use super::backend::Store;
 use super::quarantine;
-use crate::config::{JournalDeclaration, OperationSettings, Policy, RouteMatch};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{JournalDeclaration, OperationSettings, RouteMatch};
 use crate::problem::{Code, Problem};
 use crate::telemetry::metrics::api::{JOURNAL_RESPONSES, KEPT_REJECTIONS, RESENDS};
 use crate::telemetry::metrics::gateway::{BACKGROUND_ATTEMPTS, STORED_AGE, STORED_REQUESTS};
@@ -55,7 +56,7 @@ impl<'a> Proof<'a> {
 /// If this process cannot store or name a journal yet.
 pub(super) fn claim(
     store: &Store,
-    policy: &Policy,
+    policy: &ClusterPolicy,
     route: &RouteMatch<'_>,
     name: &RecordName,
     proof: Proof<'_>,

@@ -32,7 +32,8 @@ use record::{Identified, RequestKey};
 pub(crate) use spelling::Spelling;
 pub(crate) use unprotected::{FormerInput, former_input, has_former_key};
 
-use crate::config::{Mode, Policy, RouteMatch};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{Mode, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
@@ -41,7 +42,7 @@ use crate::service::backend::Store;
 #[derive(Clone, Copy)]
 pub(crate) struct Search<'a> {
     /// The active policy.
-    pub(crate) policy: &'a Arc<Policy>,
+    pub(crate) policy: &'a Arc<ClusterPolicy>,
     pub(crate) store: &'a Store,
     pub(crate) caller: Caller<'a>,
     /// Selects real records, or those of shadow mode.
@@ -127,7 +128,7 @@ impl Search<'_> {
             let shared = (!policy.former.is_empty()).then(|| subject.parsing_once());
             let record = caller.and_then(|caller| {
                 let route = route?;
-                let home = policy.sets.of_home(policy.home_of(&caller.identity.tenant));
+                let home = policy.set_of(&caller.identity.tenant);
                 let key = RequestKey::of(&route, shared.as_ref().unwrap_or(&subject))?;
                 Ok(key.record(&route, &caller, home))
             });
@@ -145,7 +146,7 @@ impl Search<'_> {
 /// The request's operation in the active policy. An admin may refer to the record of an operation
 /// that is no longer protected.
 fn route<'a>(
-    policy: &'a Policy,
+    policy: &'a ClusterPolicy,
     subject: &Subject,
     is_admin: bool,
 ) -> Result<RouteMatch<'a>, Problem> {

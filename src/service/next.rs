@@ -14,17 +14,18 @@ use super::backend::Store;
 use super::journal::ResumingOperation;
 use super::quarantine;
 use super::reconciler::Targets;
-use crate::config::{OperationSettings, Policy, RouteMatch};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{OperationSettings, RouteMatch};
 
 /// Says who acts next on any record, under one policy.
 pub(crate) struct Forecast {
     store: Store,
-    policy: Arc<Policy>,
+    policy: Arc<ClusterPolicy>,
     lookups: Targets,
 }
 
 impl Forecast {
-    pub(crate) fn new(store: &Store, policy: &Arc<Policy>) -> Self {
+    pub(crate) fn new(store: &Store, policy: &Arc<ClusterPolicy>) -> Self {
         Self { store: store.clone(), policy: Arc::clone(policy), lookups: Targets::new(policy) }
     }
 
@@ -138,7 +139,7 @@ pub(crate) fn handler_state(store: &Store, settings: &OperationSettings) -> Oper
 }
 
 /// Whether `policy` names `tenant` for callers of the operation who have no API key.
-fn assigns(policy: &Policy, operation: &str, tenant: &str) -> bool {
+fn assigns(policy: &ClusterPolicy, operation: &str, tenant: &str) -> bool {
     let auth = &policy.auth;
     let passthrough = auth.passthrough.as_ref().map(|passthrough| &*passthrough.tenant);
     let anonymous = policy.of_stored(operation).settings.callers.tenant.as_deref();

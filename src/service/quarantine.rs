@@ -47,7 +47,8 @@ pub(crate) use self::held::HeldPayments;
 pub(crate) use self::outlook::{Decider, Outlook, Times};
 pub(crate) use self::sender::{is_name_shared, is_sender_unproven};
 use super::backend::Store;
-use crate::config::{Policy, RouteMatch};
+use crate::config::RouteMatch;
+use crate::config::naming::ClusterPolicy;
 
 /// A request waits for the lookup of its key if that is due within this time.
 const LOOKUP_SOON: Millis = Millis::from_secs(1);
@@ -61,7 +62,7 @@ const POLL_MAX: Duration = Duration::from_millis(400);
 pub(super) fn mark(
     claim: &mut Claim,
     store: &Store,
-    policy: &Policy,
+    policy: &ClusterPolicy,
     route: &RouteMatch<'_>,
     tenant: &str,
 ) {
@@ -80,7 +81,7 @@ pub(super) fn mark(
 /// restored.
 pub(super) fn rule_under(
     store: &Store,
-    policy: &Policy,
+    policy: &ClusterPolicy,
     route: &RouteMatch<'_>,
     tenant: &str,
 ) -> Option<QuarantineRule> {
@@ -109,7 +110,7 @@ pub(super) fn rule_under(
 /// may be in quarantine for any tenant.
 pub(crate) fn is_closed(
     store: &Store,
-    policy: &Policy,
+    policy: &ClusterPolicy,
     route: &RouteMatch<'_>,
     tenant: &str,
 ) -> bool {

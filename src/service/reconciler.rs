@@ -33,8 +33,8 @@ use self::client::LookupClient;
 use self::queue::Candidates;
 pub(super) use self::targets::Targets;
 use super::backend::Store;
-use crate::config::Policy;
 use crate::config::encryption::EncryptionPolicy;
+use crate::config::naming::ClusterPolicy;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::net::shutdown::Stop;
 use crate::problem::{Code, Problem};
@@ -73,7 +73,7 @@ pub(crate) struct Reconciler(watch::Sender<Active>);
 impl Reconciler {
     /// Applies a policy. If the reconciler's settings changed, all progress is discarded: a miss
     /// under an earlier lookup must not count towards a release.
-    pub(crate) fn configure(&self, policy: &Arc<Policy>) {
+    pub(crate) fn configure(&self, policy: &Arc<ClusterPolicy>) {
         let (targets, encryption) = (Targets::new(policy), policy.encryption);
         self.0.send_if_modified(|active| {
             let changed = active.targets != targets || active.encryption != encryption;
@@ -109,7 +109,7 @@ pub(crate) fn spawn(backend: Store, settings: &ReconcilerSettings, mut stop: Sto
 /// If the record is not indeterminate, has no lookup, or cannot be read or changed.
 pub(crate) async fn look_up_now(
     backend: &Store,
-    policy: &Arc<Policy>,
+    policy: &Arc<ClusterPolicy>,
     settings: &ReconcilerSettings,
     name: &RecordName,
     deadline: std::time::Instant,
@@ -143,7 +143,7 @@ pub(crate) async fn look_up_now(
 /// Sends the lookup of a record in any state, and changes nothing. Fails if the lookup gets no
 /// response. The inner error says why a response proves nothing.
 pub(crate) async fn try_lookup(
-    policy: &Arc<Policy>,
+    policy: &Arc<ClusterPolicy>,
     settings: &ReconcilerSettings,
     name: &RecordName,
     generation: &Generation,

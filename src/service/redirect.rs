@@ -20,7 +20,8 @@ use protocol::response::{StoredHeader, StoredResponse};
 use sha2::{Digest, Sha256};
 use url::Url;
 
-use crate::config::{OperationSettings, Policy, RouteMatch, spelling};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{OperationSettings, RouteMatch, spelling};
 use crate::protocols::Protocol;
 
 /// The stored header that holds a [`Mark`]. No client gets it.
@@ -29,7 +30,7 @@ pub(crate) const MARK: &str = "idempotency-redirect";
 /// A request, as far as the meaning of a redirect depends on it.
 #[derive(Clone)]
 pub(crate) struct RedirectSource {
-    policy: Arc<Policy>,
+    policy: Arc<ClusterPolicy>,
     operation: Arc<OperationSettings>,
     service: Option<String>,
     target: Uri,
@@ -49,7 +50,7 @@ pub(crate) struct Mark {
 }
 
 impl RedirectSource {
-    pub(crate) fn new(policy: &Arc<Policy>, route: &RouteMatch<'_>, target: Uri) -> Self {
+    pub(crate) fn new(policy: &Arc<ClusterPolicy>, route: &RouteMatch<'_>, target: Uri) -> Self {
         Self {
             policy: Arc::clone(policy),
             operation: Arc::clone(route.settings),

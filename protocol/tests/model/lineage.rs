@@ -11,7 +11,8 @@
 //!
 //! Two requests may also have one fingerprint and different contexts. Such a pair is either two
 //! requests, which must not share a derived key, or one, which must not get a second.
-//! The same holds for two requests that differ only in a token, which their fingerprints start with.
+//! The same holds for two requests that differ only in a token, which their fingerprints start
+//! with.
 
 use std::collections::{BTreeSet, HashSet};
 

@@ -12,7 +12,8 @@ use super::stats::is_current;
 use crate::api::claims::outcome::rendered;
 use crate::api::record_view::time;
 use crate::api::{Api, extract};
-use crate::config::{Mode, Policy, Role};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{Mode, Role};
 use crate::problem::Problem;
 use crate::service::advice::counts::Counts;
 use crate::service::advice::ledger::{Advice, Ledger, RouteReport};
@@ -97,7 +98,7 @@ pub(crate) struct RouteView {
 }
 
 impl AdviceList {
-    pub(crate) fn new(ledger: &Ledger, policy: &Policy) -> Self {
+    pub(crate) fn new(ledger: &Ledger, policy: &ClusterPolicy) -> Self {
         let advice = ledger.advice(policy);
         let routes = ledger.report(policy, &advice).into_iter().map(RouteView::new).collect();
         let advice = advice.into_iter().map(AdviceView::new).collect();

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::records::Item;
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::service::advice::Site;
 
 /// Strangers can invent unlisted routes.
@@ -32,7 +32,7 @@ pub(crate) struct CauseGroup {
 
 impl CauseGroup {
     /// The group of one request, which has waited since `at`.
-    pub(super) fn of(policy: &Policy, item: &Item<'_>, at: String) -> Option<Self> {
+    pub(super) fn of(policy: &ClusterPolicy, item: &Item<'_>, at: String) -> Option<Self> {
         let operation = item.named.operation;
         let route = operation.map(|name| Site::of_operation(&policy.of_stored(name)).to_string());
         Some(Self {

@@ -28,8 +28,9 @@ use crate::auth::tenant::{
     Identity, has_no_gateway_callers, may_belong, may_prove, requires_match, separates_callers,
     shares_records, shares_with_unverified,
 };
+use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::CALLER_PREFIX;
-use crate::config::{CallerKind, Isolate, Policy, Role, RouteMatch, parse_time};
+use crate::config::{CallerKind, Isolate, Role, RouteMatch, parse_time};
 use crate::problem::{Code, Executed, Problem};
 use crate::service::audit::{AuditOutcome, ImportKey};
 use crate::service::backend::Store;
@@ -220,7 +221,7 @@ async fn build_import(
 
 /// Refuses a path that middleware would shorten to the route of a natural key.
 fn check_root_path(
-    policy: &Policy,
+    policy: &ClusterPolicy,
     matched: &RouteMatch<'_>,
     key: Option<&str>,
     credential: &str,
@@ -240,7 +241,7 @@ fn check_root_path(
 
 /// Refuses `any_request` where a caller must send the same request to get the response.
 fn check_any_request(
-    policy: &Policy,
+    policy: &ClusterPolicy,
     matched: &RouteMatch<'_>,
     body: &ImportBody<'_>,
     credential: &str,
@@ -258,7 +259,7 @@ fn check_any_request(
 
 /// Finds the operation, which must have a route unless `unrouted` is set.
 fn operation<'p>(
-    policy: &'p Policy,
+    policy: &'p ClusterPolicy,
     name: &str,
     unrouted: bool,
 ) -> Result<RouteMatch<'p>, Problem> {
@@ -294,7 +295,7 @@ fn content(
 
 /// Validates the tenant and the credential name. If no caller has them, the record is unreachable.
 fn credential(
-    policy: &Policy,
+    policy: &ClusterPolicy,
     matched: &RouteMatch<'_>,
     body: &ImportBody<'_>,
 ) -> Result<String, Problem> {

@@ -22,7 +22,8 @@ use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::outcome::rendered;
 use crate::api::extract;
 use crate::api::record_view::time;
-use crate::config::{Policy, Role};
+use crate::config::Role;
+use crate::config::naming::ClusterPolicy;
 use crate::problem::{Code, Executed, Problem};
 use crate::service::backend::{Store, latest_metadata, metadata_at_least};
 use crate::service::quarantine::{Decider, HeldPayments, Outlook, is_closed, restored_at};
@@ -374,7 +375,7 @@ fn require_open(api: &Api, scope: &EndedScope) -> Result<(), Problem> {
 /// Fails until every execution that started before the restore has ended.
 fn require_drained(
     backend: &Store,
-    policy: &Policy,
+    policy: &ClusterPolicy,
     quarantine: &Quarantine,
 ) -> Result<(), Problem> {
     let clock = backend.cluster_time();

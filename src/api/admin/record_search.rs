@@ -21,7 +21,7 @@ use protocol::{IdempotencyKey, Record, RecordName, Scope, Timestamp};
 use self::cursor::{Cursor, EARLY_MAX, Stage};
 use super::record_filter::{LIST_MAX, ListQuery};
 use crate::api::claims::SUBMIT_TIMEOUT;
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::problem::{Code, Problem, instance};
 use crate::service::backend::Store;
 use crate::service::details::{Details, Kind};
@@ -93,7 +93,7 @@ impl<'a> Search<'a> {
     /// Like [`Self::run`], but a first page starts with the early matches.
     pub(super) async fn run_with_early_matches(
         &self,
-        policy: &Policy,
+        policy: &ClusterPolicy,
         limit: usize,
         mut accepts: impl FnMut(&RecordName, &Record) -> bool,
     ) -> Result<Page, Problem> {

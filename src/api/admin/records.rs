@@ -32,7 +32,8 @@ use crate::api::claims::outcome::rendered;
 use crate::api::extract;
 use crate::api::record_view::{RecordView, time, unnamed_operation, view};
 use crate::auth::admin::Principal;
-use crate::config::{Policy, Role};
+use crate::config::Role;
+use crate::config::naming::ClusterPolicy;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
 use crate::service::details::Details;
@@ -326,7 +327,7 @@ impl Item<'_> {
     }
 
     /// Applies the filters other than the values that are searched for.
-    fn matches(&self, query: &ListQuery, policy: &Policy) -> bool {
+    fn matches(&self, query: &ListQuery, policy: &ClusterPolicy) -> bool {
         let Self { named, details, .. } = self;
         let is = |wanted: &Option<String>, value: Option<&str>| {
             wanted.is_none() || wanted.as_deref() == value

@@ -7,7 +7,7 @@ use protocol::response::{StoredBody, StoredResponse};
 use protocol::{Record, RecordName};
 
 use super::Call;
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::quarantine::is_sender_unproven;
@@ -33,7 +33,7 @@ pub(super) fn withhold_content(response: &mut StoredResponse) -> bool {
     has_content
 }
 
-pub(super) fn is_unproven(policy: &Policy, name: &RecordName, record: &Record) -> bool {
+pub(super) fn is_unproven(policy: &ClusterPolicy, name: &RecordName, record: &Record) -> bool {
     matches!(record, Record::Live(generation) if is_sender_unproven(policy, name, generation))
 }
 

@@ -17,7 +17,8 @@ use super::records::{Item, list_queue, with_match};
 use crate::api::claims::outcome::rendered;
 use crate::api::record_view::time;
 use crate::api::{Api, extract};
-use crate::config::{Policy, Role};
+use crate::config::Role;
+use crate::config::naming::ClusterPolicy;
 use crate::problem::Problem;
 
 /// Applications may put IDs into the names of steps and errors.
@@ -115,7 +116,7 @@ impl StepGroups {
         self.actors.values().sum()
     }
 
-    fn add(&mut self, policy: &Policy, item: Item<'_>, record: &Record) {
+    fn add(&mut self, policy: &ClusterPolicy, item: Item<'_>, record: &Record) {
         let Some(next) = &item.next else { return };
         *self.actors.entry(next.actor.clone()).or_default() += 1;
         if let Some(group) = waiting_since(record).and_then(|at| CauseGroup::of(policy, &item, at))

@@ -65,7 +65,7 @@ fn serve_under(policy: &str, backend: MemoryBackend) -> Served {
     let router = crate::api::router(
         &mut Default::default(),
         backend.store(),
-        Arc::new(policy),
+        Arc::new(policy.into()),
         metrics,
         memory,
     );

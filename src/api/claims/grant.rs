@@ -21,7 +21,8 @@ use super::outcome::{RenewResponse, ReviseResponse, StateResponse};
 use super::{Call, journal, locate, outcome, response};
 use crate::api::Api;
 use crate::api::extract;
-use crate::config::{OperationSettings, Policy, RouteMatch};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{OperationSettings, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::service::advice::JobCounter;
@@ -111,7 +112,7 @@ struct Completion {
 }
 
 /// Parses and validates a completion.
-fn completion(policy: &Policy, body: &[u8]) -> Result<Completion, Problem> {
+fn completion(policy: &ClusterPolicy, body: &[u8]) -> Result<Completion, Problem> {
     let body: CompleteBody<'_> = extract::body(body)?;
     let named = naming::Call::reference(&body.operation, &body.key, body.sub_account);
     let grant = grant(body.fence, &body.token)?;
@@ -259,7 +260,10 @@ pub(super) async fn revise(api: Arc<Api>, call: Call) -> Result<Response, Proble
 }
 
 /// Parses a revision, like [`completion`].
-fn revision(policy: &Policy, body: &[u8]) -> Result<(naming::Call, StoredResponse), Problem> {
+fn revision(
+    policy: &ClusterPolicy,
+    body: &[u8],
+) -> Result<(naming::Call, StoredResponse), Problem> {
     let body: ReviseBody<'_> = extract::body(body)?;
     let named = naming::Call::reference(&body.operation, &body.key, body.sub_account);
     let response = response::stored(&named.settings(policy)?, &body.response)?;

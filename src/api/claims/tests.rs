@@ -115,7 +115,7 @@ fn serve_policy(text: &str) -> Served {
     let router = crate::api::router(
         &mut Default::default(),
         backend.store(),
-        Arc::new(policy),
+        Arc::new(policy.into()),
         metrics,
         memory,
     );

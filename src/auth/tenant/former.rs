@@ -12,8 +12,7 @@ use sha2::{Digest, Sha256};
 use super::forward::Forwarder;
 use super::jwt::TokenVerifier;
 use super::{Identity, KEY_BYTES_MAX, Registry, Tenants, unauthenticated};
-use crate::config::naming::{ApiKeyOwner, identifies_alike};
-use crate::config::{AuthSettings, Callers, ForwardAuth, Policy, TrustedHeader};
+use crate::config::{AuthSettings, Callers, ForwardAuth, JwtSettings, Policy, TrustedHeader};
 use crate::net::listener::Client;
 use crate::problem::Problem;
 
@@ -60,14 +59,14 @@ impl Tenants {
         &self,
         head: &Parts,
         callers: &Callers,
-        policy: &Policy,
+        is_revoked: impl FnOnce(&[u8; 32]) -> bool,
     ) -> Result<(), Problem> {
-        match self.identifying_key(head, callers)?.filter(|it| self.api_key_owner(it).is_none()) {
-            Some(digest) if policy.former.has_revoked(&digest) => {
-                Err(unauthenticated("this API key has been revoked").may_have_executed())
-            }
-            _ => Ok(()),
+        let unlisted =
+            self.identifying_key(head, callers)?.filter(|it| self.api_key_owner(it).is_none());
+        if unlisted.as_ref().is_some_and(is_revoked) {
+            return Err(unauthenticated("this API key has been revoked").may_have_executed());
         }
+        Ok(())
     }
 
     /// The digest of the request's API key, unless something else identifies its caller.
@@ -87,22 +86,42 @@ impl Tenants {
     }
 }
 
-impl From<&ApiKeyOwner> for Identity {
-    fn from(owner: &ApiKeyOwner) -> Self {
-        Self { tenant: owner.tenant.as_str().into(), credential: owner.credential.as_str().into() }
+/// Whether two policies derive the same tenant and caller from a request that both accept, given
+/// the same API keys.
+pub(crate) fn identifies_alike(one: &Policy, other: &Policy) -> bool {
+    fn settings(policy: &Policy) -> impl PartialEq {
+        let AuthSettings {
+            jwt,
+            trusted_header,
+            passthrough,
+            forward,
+            api_key_header: _,
+            rejects_unlisted: _,
+            skips_long_tokens,
+        } = &policy.auth;
+        let token = jwt.as_ref().map(|jwt| {
+            let JwtSettings { issuer, tenant, audiences: _, keys: _, accepts_id_tokens: _ } = jwt;
+            (issuer, tenant)
+        });
+        let proxy = trusted_header.as_ref().map(|proxy| {
+            let TrustedHeader { name, caller, secret: _, client_names: _ } = proxy;
+            (name, caller)
+        });
+        let forward = forward.as_ref().map(|it| (&it.from, &it.tenant, &it.caller));
+        let delegates_tokens = *skips_long_tokens && policy.auth.has_tokens_beside_delegate();
+        (token, delegates_tokens, proxy, passthrough, forward, policy.auth.api_key_header())
     }
-}
-
-impl From<&Identity> for ApiKeyOwner {
-    fn from(owner: &Identity) -> Self {
-        Self { tenant: owner.tenant.to_string(), credential: owner.credential.to_string() }
-    }
+    settings(one) == settings(other)
 }
 
 /// The methods of each former policy; `None` where they equal those of `policy` and `active`.
-pub(super) fn methods(policy: &Policy, active: &Registry) -> Vec<Option<Tenants>> {
+pub(super) fn methods<'a>(
+    policy: &Policy,
+    replaced: impl Iterator<Item = &'a Policy>,
+    active: &Registry,
+) -> Vec<Option<Tenants>> {
     let mut all: Vec<Option<Tenants>> = Vec::new();
-    for former in policy.former.policies().iter().map(|it| &*it.policy) {
+    for former in replaced {
         if identifies_alike(former, policy) {
             all.push(None);
             continue;

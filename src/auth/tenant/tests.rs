@@ -51,7 +51,7 @@ fn tenants(file: &Path, auth: &str) -> Tenants {
         hex("other-key")
     );
     let (policy, _) = Policy::parse_accepted(file, &text).unwrap();
-    Tenants::new(&policy)
+    Tenants::new(&policy, [].into_iter(), HashSet::new())
 }
 
 /// The authenticated tenant and credential.

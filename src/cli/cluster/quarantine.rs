@@ -11,7 +11,7 @@ use crate::api::responses::{EndQuarantineResponse, HeldKeysView, OutlookView};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::response::decode;
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::service::policy::since_backup::EarlierPolicies;
 use crate::service::quarantine::{Decider, Outlook, Times};
 use crate::telemetry::text::printable;
@@ -107,14 +107,14 @@ fn first_deadline(operations: &[OutlookView]) -> Option<(&String, &String)> {
 
 /// What happens to the keys that a backup lacks, if it is restored now.
 pub(super) struct Forecast {
-    policy: Policy,
+    policy: ClusterPolicy,
     known_until: Timestamp,
 }
 
 impl Forecast {
     /// `policy` becomes active in place of the `backup`'s.
     pub(super) fn new(
-        mut policy: Policy,
+        mut policy: ClusterPolicy,
         backup: &PolicyDocument,
         known_until: Timestamp,
         was_quarantined: bool,

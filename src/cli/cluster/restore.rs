@@ -19,6 +19,7 @@ use crate::cli::toml_text::escapable;
 use crate::cli::{CliError, by_secret, folder, print_warnings, progress, read_text};
 use crate::config::keyring::FROM_VARIABLE;
 use crate::config::keyring::Keyring;
+use crate::config::naming::ClusterPolicy;
 use crate::config::{ConfigError, Diagnostic, Policy, Process, RuntimeSettings};
 use crate::service::audit::{Ending, Entry};
 use crate::service::backend::Store;
@@ -217,10 +218,10 @@ fn choose_policy(
     args: &RestoreArgs,
     (backup, former_namings): (&PolicyDocument, &[u8]),
     keys: &mut KeyCheck,
-) -> Result<(PolicyChoice, Policy), CliError> {
+) -> Result<(PolicyChoice, ClusterPolicy), CliError> {
     let place = policy::place(&folder(&args.process_file.path()?));
     let (stored, _) = Policy::parse_accepted(&place, &backup.text)?;
-    let mut active = stored.with_former_namings(former_namings, &place);
+    let mut active = ClusterPolicy::from(stored).with_former_namings(former_namings, &place);
     // These name the records, whichever policy becomes active.
     let former = active.former.digest_keys(None).into_iter().filter_map(|(id, _)| id);
     former.chain(active.encryption.digest_key).for_each(|id| keys.require(id));
@@ -239,7 +240,7 @@ fn choose_policy(
 }
 
 /// Resolves relative paths at `place`, as the cluster will, but reports diagnostics for `file`.
-fn parse_replacement(file: &Path, place: &Path, text: &str) -> Result<Policy, ConfigError> {
+fn parse_replacement(file: &Path, place: &Path, text: &str) -> Result<ClusterPolicy, ConfigError> {
     let of_file = |findings: Vec<Diagnostic>| -> Vec<Diagnostic> {
         findings.into_iter().map(|it| Diagnostic { file: file.to_owned(), ..it }).collect()
     };
@@ -247,7 +248,7 @@ fn parse_replacement(file: &Path, place: &Path, text: &str) -> Result<Policy, Co
     let (policy, warnings) = Policy::parse_at_startup(place, text)
         .map_err(|refused| ConfigError { findings: of_file(refused.findings) })?;
     print_warnings(&of_file(warnings));
-    Ok(policy)
+    Ok(policy.into())
 }
 
 /// Fails if records cannot be decrypted and the operator has not accepted that.

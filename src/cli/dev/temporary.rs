@@ -15,6 +15,7 @@ use super::{NodePorts, all_ready, apply_changed, context, failed_to, gateway_set
 use crate::cli::{CliError, InitialPolicy, bind, folder};
 use crate::config::Policy;
 use crate::config::keyring::Keyring;
+use crate::config::naming::ClusterPolicy;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::gateway::dry_run::BODY_BYTES_MAX;
 use crate::net::shutdown::{self, Stopper};
@@ -28,7 +29,7 @@ use crate::telemetry;
 
 /// Dropping it stops the node and deletes its data.
 pub(in crate::cli) struct TemporaryCluster {
-    pub(in crate::cli) policy: Arc<Policy>,
+    pub(in crate::cli) policy: Arc<ClusterPolicy>,
     pub(in crate::cli) context: ProcessContext,
     nodes: Vec<HostedNode>,
     edge: Stopper,
@@ -58,7 +59,7 @@ impl TemporaryCluster {
             text =
                 text.replace(&id.to_string(), &own).replace(&id.to_string().to_uppercase(), &own);
         }
-        let policy = Arc::new(Policy::parse(file, &text)?.0);
+        let policy = Arc::new(ClusterPolicy::from(Policy::parse(file, &text)?.0));
         let first = InitialPolicy::of(&policy, text);
 
         let memory = MemoryPlan::apply(None, None, &Default::default());

@@ -12,7 +12,8 @@ use super::{VerifyArgs, failed, shell};
 use crate::cli::policy::explain::report;
 use crate::cli::request_args::parse_header;
 use crate::cli::{CliError, key_field};
-use crate::config::{Field, OperationSettings, Policy, Source};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{Field, OperationSettings, Source};
 use crate::gateway::dry_run::{DryRun, Verdict};
 use crate::net::rpc::RpcProtocol;
 use crate::problem::Code;
@@ -24,7 +25,7 @@ pub(super) struct Template<'a> {
     /// The operation, in words.
     pub(super) operation: String,
     args: &'a VerifyArgs,
-    pub(super) policy: &'a Policy,
+    pub(super) policy: &'a ClusterPolicy,
     request: Request<Bytes>,
     /// `None` if the placeholders already give each request its own key.
     key: Option<Field>,
@@ -62,7 +63,10 @@ impl Ids {
 
 impl<'a> Template<'a> {
     /// Tries each place for a key, until the gateway would read different keys from two requests.
-    pub(super) async fn new(args: &'a VerifyArgs, policy: &'a Policy) -> Result<Self, CliError> {
+    pub(super) async fn new(
+        args: &'a VerifyArgs,
+        policy: &'a ClusterPolicy,
+    ) -> Result<Self, CliError> {
         let mut request = args.request.request()?;
         if RpcProtocol::of_body(request.headers()).is_some() {
             return Err(failed("verify cannot send gRPC frames; use a JSON or Connect request"));
@@ -211,7 +215,7 @@ impl<'a> Template<'a> {
     }
 }
 
-async fn dry_run<'a>(policy: &'a Policy, request: &Request<Bytes>) -> DryRun<'a> {
+async fn dry_run<'a>(policy: &'a ClusterPolicy, request: &Request<Bytes>) -> DryRun<'a> {
     let (head, body) = request.clone().into_parts();
     DryRun::of(policy, &head, &body, SystemClock.wall()).await
 }

@@ -11,9 +11,9 @@
 
 use protocol::Timestamp;
 
-use super::PolicyChange;
 use super::precedents::has_same_route;
-use crate::config::{OperationSettings, Policy};
+use super::{ClusterPolicy, PolicyChange};
+use crate::config::OperationSettings;
 
 /// The ancestors of one active operation, in each policy since the backup.
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ impl Ancestry {
         &mut self,
         active: &OperationSettings,
         change: &PolicyChange<'a>,
-        next: &'a Policy,
+        next: &'a ClusterPolicy,
         until: Timestamp,
     ) -> Vec<&'a OperationSettings> {
         let step = PolicyChange { old: change.old, new: next };

@@ -14,17 +14,18 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use cluster::meta::PolicyDocument;
 
 use super::document::{ApiKeyChange, HomeChange};
-use super::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory};
+use super::{ApiKeyOwner, ClusterPolicy, FormerNaming, FormerRules, NamingHistory};
+use crate::auth::tenant::identifies_alike;
 use crate::config::{
-    AuthSettings, FALLBACK_KEY_HEADER, ForwardTenant, JwtSettings, Mode, OperationSettings, Policy,
-    Protect, Route, RouteMatch, TenantBlocks, TrustedHeader,
+    FALLBACK_KEY_HEADER, ForwardTenant, Mode, OperationSettings, Protect, Route, RouteMatch,
+    TenantBlocks,
 };
 
 /// The replacement of one policy by another.
 pub(crate) struct PolicyChange<'a> {
     /// The policy that is replaced, with its own previous key schemes.
-    pub(crate) old: &'a Policy,
-    pub(crate) new: &'a Policy,
+    pub(crate) old: &'a ClusterPolicy,
+    pub(crate) new: &'a ClusterPolicy,
 }
 
 /// Whether all shards must switch to a new policy before any process loads it. Without that
@@ -252,7 +253,7 @@ impl PolicyChange<'_> {
 
 impl FormerRules {
     /// Returns the rules of `policy`, whose source is `text`, with an empty list of operations.
-    fn of(policy: &Policy, text: &str) -> Self {
+    fn of(policy: &ClusterPolicy, text: &str) -> Self {
         Self {
             text: TenantBlocks::without_tenants(text),
             rest_routes: policy.rest_routes().next().is_some(),
@@ -275,7 +276,11 @@ impl NamingHistory {
     ///
     /// This is for an upgrade that replaces the rules for path variants or long tokens, which can
     /// affect the record names or the fingerprints of any operation.
-    pub(crate) fn keep_every_operation(&mut self, policy: &Policy, document: &PolicyDocument) {
+    pub(crate) fn keep_every_operation(
+        &mut self,
+        policy: &ClusterPolicy,
+        document: &PolicyDocument,
+    ) {
         let operations = policy.with_unlisted().map(|it| it.name.clone()).collect();
         let rules = FormerRules::of(policy, &document.text);
         let rules = Some(FormerRules { operations, ..rules });
@@ -285,34 +290,6 @@ impl NamingHistory {
             ..FormerNaming::default()
         });
     }
-}
-
-/// Whether two policies derive the same tenant and caller from a request that both accept, given
-/// the same API keys.
-pub(crate) fn identifies_alike(one: &Policy, other: &Policy) -> bool {
-    fn settings(policy: &Policy) -> impl PartialEq {
-        let AuthSettings {
-            jwt,
-            trusted_header,
-            passthrough,
-            forward,
-            api_key_header: _,
-            rejects_unlisted: _,
-            skips_long_tokens,
-        } = &policy.auth;
-        let token = jwt.as_ref().map(|jwt| {
-            let JwtSettings { issuer, tenant, audiences: _, keys: _, accepts_id_tokens: _ } = jwt;
-            (issuer, tenant)
-        });
-        let proxy = trusted_header.as_ref().map(|proxy| {
-            let TrustedHeader { name, caller, secret: _, client_names: _ } = proxy;
-            (name, caller)
-        });
-        let forward = forward.as_ref().map(|it| (&it.from, &it.tenant, &it.caller));
-        let delegates_tokens = *skips_long_tokens && policy.auth.has_tokens_beside_delegate();
-        (token, delegates_tokens, proxy, passthrough, forward, policy.auth.api_key_header())
-    }
-    settings(one) == settings(other)
 }
 
 /// Whether `new` gives every request of `old` the same record name and upstream key as `old` did.
@@ -412,7 +389,7 @@ fn identity(operation: &OperationSettings) -> impl Eq + std::hash::Hash {
 }
 
 /// Returns the tenant and the credential name of each API key, by the key's digest.
-pub(super) fn owners(policy: &Policy) -> BTreeMap<[u8; 32], (&str, &str)> {
+pub(super) fn owners(policy: &ClusterPolicy) -> BTreeMap<[u8; 32], (&str, &str)> {
     let keys = policy.tenants.iter().flat_map(|tenant| {
         tenant.credentials.iter().map(|it| (it.api_key_sha256, (&*tenant.name, &*it.name)))
     });
@@ -425,7 +402,7 @@ pub(super) fn owned((tenant, credential): &(&str, &str)) -> ApiKeyOwner {
 
 /// Returns the tenant that passthrough or forward auth gives to unknown credentials. That is `None`
 /// if the policy has neither method, and `Some(None)` if the auth endpoint chooses the tenant.
-fn delegated_tenant(policy: &Policy) -> Option<Option<&str>> {
+fn delegated_tenant(policy: &ClusterPolicy) -> Option<Option<&str>> {
     let forwarded = policy.auth.forward.as_ref().map(|forward| match &forward.tenant {
         ForwardTenant::Fixed(tenant) => Some(&**tenant),
         ForwardTenant::Header(_) => None,

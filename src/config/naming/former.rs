@@ -17,7 +17,7 @@ use protocol::Fence;
 
 use super::document::ApiKeyChange;
 use super::isolation::Isolation;
-use super::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory};
+use super::{ApiKeyOwner, ClusterPolicy, FormerNaming, FormerRules, NamingHistory};
 use crate::config::keyring::KeyId;
 use crate::config::policy::lookup::is_custom_name;
 use crate::config::policy::reserved::CALLER_PREFIX;
@@ -74,7 +74,7 @@ pub(crate) struct FormerNamings {
 pub(crate) struct FormerPolicy {
     /// The ID of its [`FormerNaming`].
     pub(crate) id: u64,
-    pub(crate) policy: Arc<Policy>,
+    pub(crate) policy: Arc<ClusterPolicy>,
     pub(crate) boundary: Fence,
     pub(crate) isolation: Isolation,
     /// See [`FormerRules::operations`].
@@ -99,7 +99,7 @@ pub(crate) struct FormerOwner<'a> {
 }
 
 impl FormerNamings {
-    fn load(document: &[u8], active: &Policy, file: &Path) -> Result<Self, String> {
+    fn load(document: &[u8], active: &ClusterPolicy, file: &Path) -> Result<Self, String> {
         let history = NamingHistory::decode(document).map_err(|error| error.to_string())?;
         let NamingHistory { namings, merged_at, ranked_at, long_tokens_at } = history;
         let mut former = Self { merged_at, ranked_at, long_tokens_at, ..Self::default() };
@@ -243,7 +243,7 @@ impl FormerPolicy {
         id: u64,
         boundary: Fence,
         rules: FormerRules,
-        active: &Policy,
+        active: &ClusterPolicy,
         file: &Path,
     ) -> Result<Self, String> {
         let FormerRules { text, rest_routes, operations, listed, isolation, patterns, .. } = rules;
@@ -252,7 +252,8 @@ impl FormerPolicy {
             spellings.entry(spelling::outline(&path)).or_default().push(path);
         }
         let parsed = Policy::parse_accepted(file, &text);
-        let (mut policy, _) = parsed.map_err(|error| format!("former naming {id}: {error}"))?;
+        let (parsed, _) = parsed.map_err(|error| format!("former naming {id}: {error}"))?;
+        let mut policy = ClusterPolicy::from(parsed);
         policy.routes.merges_spellings = rules.merges_spellings;
         policy.routes.ranks_spellings = rules.ranks_spellings;
         policy.auth.skips_long_tokens = !rules.verifies_long_tokens;
@@ -307,7 +308,7 @@ impl FormerPolicy {
     }
 }
 
-impl Policy {
+impl ClusterPolicy {
     /// Adopts the rules for path variants and long tokens that the stored `document` has reached.
     pub(crate) fn follow_rules_of(&mut self, document: &[u8]) {
         self.routes.merges_spellings = NamingHistory::is_merged(document);

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use super::changes::{owned, owners};
 use super::precedents::may_overlap;
-use super::{ApiKeyOwner, NamingHistory, PolicyChange};
-use crate::config::{Isolate, OperationSettings, Policy, Route};
+use super::{ApiKeyOwner, ClusterPolicy, NamingHistory, PolicyChange};
+use crate::config::{Isolate, OperationSettings, Route};
 
 /// The credentials that were added after one previous key scheme was replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,8 +117,8 @@ impl PolicyChange<'_> {
 /// Returns the operations of `policy`. Each comes with the shape of its route, which is the route
 /// without parameter names, and with whether `other` lacks an operation for the same requests.
 fn routes<'a>(
-    policy: &'a Policy,
-    other: &Policy,
+    policy: &'a ClusterPolicy,
+    other: &ClusterPolicy,
 ) -> Vec<(&'a OperationSettings, Option<String>, bool)> {
     let shape = |it: &OperationSettings| it.route.as_ref().map(Route::shape);
     let requests = |it: &OperationSettings| {

@@ -11,8 +11,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{FormerPolicy, NamingEnd, PolicyChange};
-use crate::config::{OperationSettings, Policy, RouteMatch};
+use super::{ClusterPolicy, FormerPolicy, NamingEnd, PolicyChange};
+use crate::config::{OperationSettings, RouteMatch};
 
 /// A second name under which a replaced policy may have stored an operation's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(crate) struct LinkedName {
     pub(crate) since: NamingEnd,
 }
 
-impl Policy {
+impl ClusterPolicy {
     /// Whether this policy or a replaced one declares any `former_names`.
     pub(crate) fn links_names(&self) -> bool {
         self.with_former().any(|policy| !policy.by_former_name.is_empty())

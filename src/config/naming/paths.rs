@@ -15,10 +15,8 @@ use std::collections::BTreeSet;
 use http::Method;
 
 use super::former::FormerPolicy;
-use super::{FormerRules, PolicyChange};
-use crate::config::{
-    OperationSettings, Policy, RequestPath, Route, RouteMatch, parse_unlisted, spelling,
-};
+use super::{ClusterPolicy, FormerRules, PolicyChange};
+use crate::config::{OperationSettings, RequestPath, Route, RouteMatch, parse_unlisted, spelling};
 
 /// The maximum number of patterns, and of unusual variants, that are tried for one path in one
 /// previous key scheme.
@@ -38,7 +36,7 @@ impl FormerPolicy {
     /// under this replaced policy.
     pub(crate) fn other_paths(
         &self,
-        active: &Policy,
+        active: &ClusterPolicy,
         service: Option<&str>,
         method: &Method,
         sent: &str,
@@ -148,7 +146,7 @@ impl BoundedSet {
 impl FoundSpellings {
     /// Notes the path variant in a record's `operation` name, if `former` stored the record as an
     /// unlisted route. One pattern covers any number of records.
-    pub(crate) fn add(&mut self, former: &FormerPolicy, active: &Policy, operation: &str) {
+    pub(crate) fn add(&mut self, former: &FormerPolicy, active: &ClusterPolicy, operation: &str) {
         let stored = former.policy.of_record(operation);
         let unlisted = parse_unlisted(stored.name_in_policy()).filter(|_| !stored.listed);
         let Some((method, path)) = unlisted else { return };
@@ -189,7 +187,7 @@ impl<'a> PolicyChange<'a> {
     fn moved_from(&self, name: &str, new: &OperationSettings) -> Option<&'a Route> {
         let old = self.old.listed_as(name)?;
         let (from, to) = old.route.as_ref().zip(new.route.as_ref()).filter(|it| it.0 != it.1)?;
-        let is_taken = |policy: &Policy, own: &OperationSettings, route: &Route| {
+        let is_taken = |policy: &ClusterPolicy, own: &OperationSettings, route: &Route| {
             let others = policy.listed().filter(|it| it.name != own.name);
             let mut others = others.filter(|it| it.service == own.service);
             others.any(|it| it.routes().any(|it| it.ambiguous_with(route)))
@@ -201,7 +199,7 @@ impl<'a> PolicyChange<'a> {
     /// one operation is removed and another with the same method is added, and neither a name nor
     /// an alias connects them.
     pub(crate) fn move_warnings(&self) -> Vec<String> {
-        fn only_in<'p>(policy: &'p Policy, other: &Policy) -> Vec<&'p Route> {
+        fn only_in<'p>(policy: &'p ClusterPolicy, other: &ClusterPolicy) -> Vec<&'p Route> {
             let is_kept = |route: &Route| {
                 let mut routes = other.listed().flat_map(OperationSettings::routes);
                 routes.any(|it| it.ambiguous_with(route))

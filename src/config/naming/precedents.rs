@@ -18,9 +18,9 @@ use protocol::lease::DRAIN_MARGIN;
 use protocol::record::Retention;
 use protocol::{Millis, Timestamp};
 
-use super::{Ancestry, PolicyChange};
+use super::{Ancestry, ClusterPolicy, PolicyChange};
+use crate::config::OperationSettings;
 use crate::config::reconcile::{KeyKind, LookupRule, tenants_with_strangers};
-use crate::config::{OperationSettings, Policy};
 
 /// How far a reconciler's lookup can be trusted for a lost request, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +58,7 @@ impl Precedent {
     /// of `operation`.
     fn note_shared_tenants(
         &mut self,
-        policy: &Policy,
+        policy: &ClusterPolicy,
         operation: &OperationSettings,
         since: Timestamp,
     ) {
@@ -75,7 +75,7 @@ pub(crate) struct Precedents(HashMap<String, Precedent>);
 
 impl Precedents {
     /// Returns the precedents if `active` has been the only policy.
-    pub(crate) fn new(active: &Policy) -> Self {
+    pub(crate) fn new(active: &ClusterPolicy) -> Self {
         let own = |operation: &OperationSettings| Precedent {
             keeps_journal: operation.resume().is_some() && operation.is_enforced(),
             keeps_key: true,
@@ -99,7 +99,7 @@ impl Precedents {
     pub(crate) fn add(
         &mut self,
         change: &PolicyChange<'_>,
-        next: &Policy,
+        next: &ClusterPolicy,
         during: Range<Timestamp>,
     ) {
         let (renamed, has_same_callers) = (change.renamed(), !change.changes_callers());

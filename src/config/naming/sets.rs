@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use cluster::meta::{SetState, ShardSet};
 
-use crate::config::Policy;
+use super::ClusterPolicy;
 
 /// The shard sets of each home. As a key of these maps, the empty string stands for "no home" or
 /// for the set without a name.
@@ -76,7 +76,7 @@ impl SetNames {
     }
 }
 
-impl Policy {
+impl ClusterPolicy {
     /// Makes this policy use `sets` in record names. Both must come from the same version of the
     /// cluster's metadata.
     pub(crate) fn with_sets(self, sets: SetNames) -> Self {

@@ -14,8 +14,9 @@
 use std::collections::BTreeSet;
 
 use super::changes::owners;
-use super::{PolicyChange, identifies_alike};
-use crate::config::{CredentialSource, ForwardTenant, JwtTenant, OperationSettings, Policy};
+use super::{ClusterPolicy, PolicyChange};
+use crate::auth::tenant::identifies_alike;
+use crate::config::{CredentialSource, ForwardTenant, JwtTenant, OperationSettings};
 
 /// Where a policy gets a caller's tenant from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -131,7 +132,7 @@ impl<'a> PolicyChange<'a> {
     ///
     /// The remaining moves concern callers whom `between` does not admit. For example, one change
     /// can remove an API key, and a later change can list it again in a different tenant.
-    pub(crate) fn tenant_moves_since(&self, between: &'a Policy) -> Vec<MoveTo<'a>> {
+    pub(crate) fn tenant_moves_since(&self, between: &'a ClusterPolicy) -> Vec<MoveTo<'a>> {
         let made = PolicyChange { old: self.old, new: between }.tenant_moves();
         let made = BTreeSet::from_iter(made.into_iter().map(|(moved, _)| moved));
         let listed = owners(between);
@@ -223,7 +224,7 @@ fn anonymous_tenant(operation: &OperationSettings) -> Option<TenantSource<'_>> {
 fn authenticated_tenants<'a>(
     operation: &OperationSettings,
     other: &OperationSettings,
-    policy: &'a Policy,
+    policy: &'a ClusterPolicy,
     methods: &[Compared<'a>],
 ) -> BTreeSet<TenantSource<'a>> {
     if other.callers.ignores_credentials {
@@ -244,7 +245,7 @@ fn authenticated_tenants<'a>(
 }
 
 /// Returns the methods of `policy`, each compared with the methods of `other`.
-fn compare<'a>(policy: &'a Policy, other: &'a Policy) -> Vec<Compared<'a>> {
+fn compare<'a>(policy: &'a ClusterPolicy, other: &'a ClusterPolicy) -> Vec<Compared<'a>> {
     let others = methods(other);
     let compared = methods(policy).into_iter().map(|method| Compared {
         tenant: method.tenant,
@@ -258,7 +259,7 @@ fn compare<'a>(policy: &'a Policy, other: &'a Policy) -> Vec<Compared<'a>> {
     compared.collect()
 }
 
-fn methods(policy: &Policy) -> Vec<Method<'_>> {
+fn methods(policy: &ClusterPolicy) -> Vec<Method<'_>> {
     let auth = &policy.auth;
     let proxy = policy.auth.trusted_header.as_ref().map(|header| Method {
         kind: Kind::Proxy,

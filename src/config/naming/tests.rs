@@ -4,12 +4,13 @@ use cluster::meta::PolicyDocument;
 use protocol::{Fence, Timestamp};
 
 use super::*;
+use crate::auth::tenant::identifies_alike;
 use crate::config::Policy;
 
 const FILE: &str = "policy.toml";
 
-fn policy(text: &str) -> Policy {
-    Policy::parse(Path::new(FILE), text).expect("the test's policy is valid").0
+fn policy(text: &str) -> ClusterPolicy {
+    ClusterPolicy::from(Policy::parse(Path::new(FILE), text).expect("the test's policy is valid").0)
 }
 
 fn operation(route: &str, more: &str) -> String {
@@ -38,7 +39,7 @@ fn history(texts: &[&str]) -> (NamingHistory, bool) {
 }
 
 /// The last policy, with its former namings.
-fn active(texts: &[&str]) -> Policy {
+fn active(texts: &[&str]) -> ClusterPolicy {
     let text = texts.last().unwrap();
     policy(text).with_former_namings(&history(texts).0.encode(), Path::new(FILE))
 }

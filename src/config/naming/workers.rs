@@ -15,9 +15,9 @@ use std::collections::BTreeSet;
 
 use http::HeaderMap;
 
-use super::PolicyChange;
+use super::{ClusterPolicy, PolicyChange};
 use crate::config::policy::services::qualify;
-use crate::config::{OperationSettings, Policy, Protect, Route, Source, parse_unlisted};
+use crate::config::{OperationSettings, Protect, Route, Source, parse_unlisted};
 
 /// The name of a warning's rule, such as `operation-renamed`, and its message.
 type Warning = (&'static str, String);
@@ -271,7 +271,7 @@ fn field_warnings(label: &str, old: &OperationSettings, new: &OperationSettings)
 
 /// Returns the operation's name without its service prefix, or `None` if it is named after its
 /// route.
-fn own_name<'o>(policy: &Policy, operation: &'o OperationSettings) -> Option<&'o str> {
+fn own_name<'o>(policy: &ClusterPolicy, operation: &'o OperationSettings) -> Option<&'o str> {
     Some(policy.services.split(&operation.name).1).filter(|name| parse_unlisted(name).is_none())
 }
 
@@ -281,7 +281,7 @@ fn has_route(operation: &OperationSettings, route: &Route) -> bool {
 
 /// Whether `policy` has an operation with `route` and with the name of `operation`, which belongs
 /// to the other policy.
-fn keeps(policy: &Policy, operation: &OperationSettings, route: &Route) -> bool {
+fn keeps(policy: &ClusterPolicy, operation: &OperationSettings, route: &Route) -> bool {
     let namesake = policy.by_name.get(&operation.name);
     namesake.is_some_and(|index| has_route(&policy.operations[*index], route))
 }
@@ -289,7 +289,7 @@ fn keeps(policy: &Policy, operation: &OperationSettings, route: &Route) -> bool 
 /// Returns the protected operation of `policy` that matches `route`, which is a route of the other
 /// policy's `operation`. A catch-all does not count, because it stands for many handlers.
 fn serving<'p>(
-    policy: &'p Policy,
+    policy: &'p ClusterPolicy,
     operation: &OperationSettings,
     route: &Route,
 ) -> Option<&'p OperationSettings> {
@@ -302,13 +302,17 @@ fn serving<'p>(
 }
 
 /// Returns the service that the path of `route` selects, without regard to hosts.
-fn by_path<'p>(policy: &'p Policy, route: &Route) -> Option<&'p str> {
+fn by_path<'p>(policy: &'p ClusterPolicy, route: &Route) -> Option<&'p str> {
     policy.services.select(route.path(), &HeaderMap::new())
 }
 
 /// Returns a service that `policy` has and `other` lacks, provided that the request's host decides
 /// which service of `policy` gets `route`.
-fn only_by_host<'p>(policy: &'p Policy, other: &Policy, route: &Route) -> Option<&'p str> {
+fn only_by_host<'p>(
+    policy: &'p ClusterPolicy,
+    other: &ClusterPolicy,
+    route: &Route,
+) -> Option<&'p str> {
     let others = other.services.names();
     let own = policy.services.names().into_iter().find(|name| !others.contains(name));
     own.filter(|_| policy.services.selects_by_host(route.path()))

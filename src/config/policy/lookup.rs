@@ -92,8 +92,6 @@ impl Policy {
             lookalikes: Lookalikes::default(),
             auth: &self.auth,
             service: settings.service.as_deref(),
-            at_home: &self.at_home,
-            sets: &self.sets,
         }
     }
 
@@ -234,7 +232,7 @@ impl Policy {
     }
 
     /// The tenants that the policy names outside of `[[tenant]]`.
-    pub(super) fn fixed_tenants(&self) -> BTreeSet<&str> {
+    pub(crate) fn fixed_tenants(&self) -> BTreeSet<&str> {
         let auth = &self.auth;
         let mut tenants = BTreeSet::new();
         tenants.extend(self.with_unlisted().filter_map(|each| each.callers.tenant.as_deref()));
@@ -268,16 +266,6 @@ impl Policy {
     /// The base directory for relative paths.
     pub(crate) fn folder(&self) -> &Path {
         &self.folder
-    }
-
-    /// Sets the naming version; see [`PolicyDocument`](cluster::meta::PolicyDocument).
-    pub(crate) fn named_by(self, naming: u64) -> Self {
-        Self { naming, ..self }
-    }
-
-    /// The version of the record naming scheme.
-    pub fn naming_version(&self) -> u64 {
-        self.naming
     }
 
     /// A tenant's home.

@@ -15,7 +15,7 @@ pub(in crate::config) fn check_lookups(root: &Section<'_>, policy: &Policy) {
         let Some(lookup) = &operation.reconcile else { continue };
         let (rule, at) = (LookupRule::new(policy, operation, lookup), place(root, operation));
         let subject = format!("the lookup of operation {:?}", operation.name);
-        let route = policy.of_stored(&operation.name);
+        let route = policy.of_record(&operation.name);
         let mut statuses = lookup.response.status.listed().into_iter();
         if let Some(status) = statuses.find(|it| *it >= 400 && !route.can_store(*it)) {
             let message = format!(

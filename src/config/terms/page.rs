@@ -1,6 +1,6 @@
 //! Serves the published terms over HTTP.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::OnceLock;
 
 use axum::body::Body;
 use axum::response::Response;
@@ -20,16 +20,15 @@ pub const PATH: &str = "/.well-known/idempotency";
 /// Five minutes of caching is acceptable because operators announce changes in advance.
 const CACHED: HeaderValue = HeaderValue::from_static("public, max-age=300");
 
-/// The terms endpoint. Renders the document once per policy.
+/// The terms endpoint of one policy. Renders the document once.
 #[derive(Debug)]
 pub struct TermsPage {
     limits: Option<Limits>,
-    made: Mutex<Option<CachedDocument>>,
+    made: OnceLock<CachedDocument>,
 }
 
 #[derive(Clone, Debug)]
 struct CachedDocument {
-    policy: Arc<Policy>,
     document: Bytes,
     tag: HeaderValue,
 }
@@ -37,13 +36,13 @@ struct CachedDocument {
 impl TermsPage {
     /// Creates the endpoint, with the gateway's limits if the process runs one.
     pub fn new(limits: Option<Limits>) -> Self {
-        Self { limits, made: Mutex::new(None) }
+        Self { limits, made: OnceLock::new() }
     }
 
     /// Serves the terms of `policy`, or returns `None` for any other request.
     pub fn answer(
         &self,
-        policy: &Arc<Policy>,
+        policy: &Policy,
         method: &Method,
         path: &str,
         headers: &HeaderMap,
@@ -51,7 +50,8 @@ impl TermsPage {
         if path != PATH || !matches!(*method, Method::GET | Method::HEAD) {
             return None;
         }
-        let CachedDocument { document, tag, .. } = self.made(policy);
+        let CachedDocument { document, tag } =
+            self.made.get_or_init(|| CachedDocument::by(policy, self.limits)).clone();
         let fresh = headers.get_all(IF_NONE_MATCH).iter().any(|line| names(line, &tag));
         let body = if fresh { Body::empty() } else { Body::from(document) };
         let mut response = Response::new(body);
@@ -65,22 +65,14 @@ impl TermsPage {
         }
         Some(response)
     }
-
-    fn made(&self, policy: &Arc<Policy>) -> CachedDocument {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        match &*made {
-            Some(made) if Arc::ptr_eq(&made.policy, policy) => made.clone(),
-            _ => made.insert(CachedDocument::by(policy, self.limits)).clone(),
-        }
-    }
 }
 
 impl CachedDocument {
-    fn by(policy: &Arc<Policy>, limits: Option<Limits>) -> Self {
+    fn by(policy: &Policy, limits: Option<Limits>) -> Self {
         let document = format!("{:#}\n", PublishedTerms::of(policy, limits).to_json());
         let digest = URL_SAFE_NO_PAD.encode(&Sha256::digest(&document)[..16]);
         let tag = HeaderValue::from_str(&format!("\"{digest}\"")).expect("base64 is visible ASCII");
-        Self { policy: Arc::clone(policy), document: document.into(), tag }
+        Self { document: document.into(), tag }
     }
 }
 

@@ -1,5 +1,4 @@
 use std::path::Path;
-use std::sync::Arc;
 
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -330,7 +329,7 @@ fn every_reference_of_the_fragment_leads_somewhere() {
 
 #[tokio::test]
 async fn terms_have_a_cache_lifetime_and_a_validator() {
-    let policy = Arc::new(policy(POLICY));
+    let policy = policy(POLICY);
     let published = TermsPage::new(Some(limits()));
     let none = HeaderMap::new();
     let response =
@@ -360,13 +359,13 @@ async fn terms_have_a_cache_lifetime_and_a_validator() {
 }
 
 #[test]
-fn another_policy_has_other_terms_at_once() {
-    let published = TermsPage::new(None);
-    let tag = |policy: &Arc<Policy>| {
+fn validator_depends_on_the_policy_alone() {
+    let tag = |policy: &Policy| {
+        let published = TermsPage::new(None);
         let response = published.answer(policy, &Method::HEAD, PATH, &HeaderMap::new()).unwrap();
         response.headers()[ETAG].clone()
     };
-    let (one, other) = (Arc::new(policy(POLICY)), Arc::new(policy("")));
+    let (one, other) = (policy(POLICY), policy(""));
     let first = tag(&one);
     assert_ne!(tag(&other), first);
     assert_eq!(tag(&one), first);

@@ -12,11 +12,10 @@ fn tenant(more: &str) -> String {
 }
 
 #[test]
-fn a_home_is_a_part_of_its_tenants_names() {
+fn only_the_tenants_that_name_a_home_have_one() {
     let policy = policy(&format!("{HOMES}{}", tenant("home = \"us\""))).unwrap();
-    let matched = policy.matching(&Method::POST, "/x");
-    assert_eq!(matched.scope("acme", "web", vec![]).home.as_deref(), Some("us"));
-    assert_eq!(matched.scope("other", "web", vec![]).home, None);
+    assert_eq!(policy.home_of("acme"), Some("us"));
+    assert_eq!(policy.home_of("other"), None);
 }
 
 #[test]

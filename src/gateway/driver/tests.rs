@@ -94,7 +94,8 @@ impl Bench {
             token: Token::new(rand::random()),
             name: name.clone(),
         };
-        let policy = Arc::new(crate::config::Policy::parse("policy.toml".as_ref(), "").unwrap().0);
+        let (policy, _) = crate::config::Policy::parse("policy.toml".as_ref(), "").unwrap();
+        let policy = Arc::new(crate::config::naming::ClusterPolicy::from(policy));
         let route = policy.matching(&Method::POST, "/orders");
         let advisor = crate::service::advice::Advisor::of_operation(&policy, &route).unwrap();
         Job {

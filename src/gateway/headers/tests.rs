@@ -2,6 +2,7 @@ use protocol::RecordName;
 use std::net::Ipv6Addr;
 
 use super::*;
+use crate::config::naming::ClusterPolicy;
 use crate::gateway::tests::policy;
 
 const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
@@ -17,7 +18,7 @@ fn headers(lines: &[(&'static str, &'static str)]) -> HeaderMap {
 fn caller(tenant_header: Option<&HeaderName>) -> Caller<'_> {
     static NO_AUTH: std::sync::LazyLock<AuthSettings> = std::sync::LazyLock::new(Default::default);
     static NO_TENANTS: std::sync::LazyLock<Tenants> = std::sync::LazyLock::new(Tenants::default);
-    static PLAIN: std::sync::LazyLock<Policy> = std::sync::LazyLock::new(|| policy(""));
+    static PLAIN: std::sync::LazyLock<ClusterPolicy> = std::sync::LazyLock::new(|| policy(""));
     Caller {
         policy: &PLAIN,
         tenants: &NO_TENANTS,

@@ -5,7 +5,8 @@ use protocol::policy::is_never_stored;
 use protocol::response::StoredBody;
 use protocol::{CommandOutput, Outcome};
 
-use crate::config::{Mode, Policy, ReplayMode, RouteMatch};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{Mode, ReplayMode, RouteMatch};
 use crate::gateway::metrics;
 use crate::problem::{AUTH_ENDPOINT, Code, Problem};
 use crate::service::advice::Site;
@@ -85,7 +86,7 @@ impl Verdict {
 }
 
 /// Creates the counters of the common verdicts at zero, for each operation in shadow mode.
-pub(in crate::gateway) fn register_metrics(policy: &Policy) {
+pub(in crate::gateway) fn register_metrics(policy: &ClusterPolicy) {
     let refusals = [Code::KeyReused, Code::KeyInProgress, Code::KeyMissing].map(Verdict::Refused);
     let others = [
         Verdict::New,

@@ -13,7 +13,6 @@ use tokio::sync::{Notify, watch};
 use super::client::Served;
 use super::policy;
 use super::stub::{Step, Stub};
-use crate::auth::tenant::Tenants;
 use crate::config::encryption::EncryptionSettings;
 use crate::gateway::background;
 use crate::net::shutdown;
@@ -76,7 +75,7 @@ async fn run_background(served: &Served, operations: &str, wanted: impl Fn(&Reco
     steer(&served.backend, Steering::Resume);
 
     let policy = Arc::new(policy(operations));
-    let gateway = served.gateway.under(Arc::clone(&policy), Tenants::new(&policy));
+    let gateway = served.gateway.under(Arc::clone(&policy), policy.authenticator());
     let (_sender, active) = watch::channel(Some((gateway, 1)));
     let (_stopper, stop) = shutdown::channel();
     tokio::spawn(background::run(active, stop));

@@ -8,8 +8,8 @@ use super::API_KEY;
 use super::authentication::naming_proxy;
 use super::client::{Got, Served};
 use super::stub::{Step, Stub};
+use crate::auth::tenant::Use;
 use crate::auth::tenant::issuer::{AUDIENCE, ISSUER, Key, claims, jwks, with};
-use crate::auth::tenant::{Tenants, Use};
 
 pub(super) const ALICE: &str = "authorization: Token alice";
 const BOB: &str = "authorization: Token bob";
@@ -330,7 +330,7 @@ async fn fetched_keys_follow_rotation_and_survive_an_outage_and_a_reload() {
     expect(&served, &[(&old, UNAUTHENTICATED), (&old, UNAVAILABLE), (&new, REPLAYED)]).await;
 
     let policy = Arc::new(super::policy(&jwt(&issuer)));
-    let tenants = Tenants::new(&policy);
+    let tenants = policy.authenticator();
     let _reloaded = served.gateway.under(policy, tenants.clone());
     let mut headers = http::HeaderMap::new();
     headers.insert("authorization", new.split_once(' ').unwrap().1.parse().unwrap());

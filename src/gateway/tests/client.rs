@@ -15,9 +15,9 @@ use super::stub::{Stub, TIMEOUT};
 use super::{API_KEY, policy};
 use crate::admission::BodyMemory;
 use crate::admission::{EXECUTIONS_MIN, ExecutionSlots};
-use crate::auth::tenant::Tenants;
+use crate::config::GatewaySettings;
+use crate::config::naming::ClusterPolicy;
 use crate::config::process::upstream::UpstreamSettings;
-use crate::config::{GatewaySettings, Policy};
 use crate::gateway::Gateway;
 use crate::gateway::Upstreams;
 use crate::net::listener;
@@ -52,7 +52,7 @@ impl Served {
         Self::requesting(MemoryBackend::running(), upstream, operations).await
     }
 
-    pub(super) async fn under(policy: Policy, stub: &Stub) -> Self {
+    pub(super) async fn under(policy: ClusterPolicy, stub: &Stub) -> Self {
         Self::start(MemoryBackend::running(), stub.address, None, policy, memory()).await
     }
 
@@ -79,12 +79,12 @@ impl Served {
         backend: MemoryBackend,
         upstream: SocketAddr,
         tls: Option<ClientTls>,
-        policy: Policy,
+        policy: ClusterPolicy,
         memory: BodyMemory,
     ) -> Self {
         let scheme = if tls.is_some() { "https" } else { "http" };
         let policy = Arc::new(policy);
-        let tenants = Tenants::new(&policy);
+        let tenants = policy.authenticator();
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let url = format!("{scheme}://{upstream}").parse().unwrap();

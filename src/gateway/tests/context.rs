@@ -12,6 +12,7 @@ use super::client::Served;
 use super::stub::Stub;
 use crate::auth::tenant::issuer::{Key, claims, with};
 use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 
 const BODY: &str = r#"{"amount":1}"#;
 
@@ -135,7 +136,7 @@ async fn users_of_a_proxy_that_names_none_share_responses_only_if_the_policy_say
     let (served, api) = start(TRUSTED).await;
     expect(&served, &[(&alice, EXECUTED), (&bob, REPLAYED)]).await;
 
-    let stored = Policy::parse_accepted(file, unnamed).unwrap().0;
+    let stored = ClusterPolicy::from(Policy::parse_accepted(file, unnamed).unwrap().0);
     let served = Served::under(stored, &api).await;
     expect(&served, &[(&alice, EXECUTED), (&bob, REUSED), (&alice, REPLAYED)]).await;
 }

@@ -13,12 +13,11 @@ use http::{HeaderMap, Method, StatusCode, Uri, request, response};
 use protocol::{Claim, RequestDigest};
 
 use super::{Site, Subject, Symptom, callers, headers, ledger, secrets};
+use crate::config::naming::ClusterPolicy;
 use crate::config::operation::SNAPSHOT_MAX;
 use crate::config::policy::reserved::ABSENT_CREDENTIAL;
 use crate::config::process::REQUEST_BODY_MAX;
-use crate::config::{
-    OperationSettings, Policy, ReplayMode, RouteMatch, STORED_BODY_MAX, parse_unlisted,
-};
+use crate::config::{OperationSettings, ReplayMode, RouteMatch, STORED_BODY_MAX, parse_unlisted};
 use crate::net::json::{member, string};
 use crate::net::raw_json;
 use crate::problem::{NO_CREDENTIAL, Problem};
@@ -33,7 +32,7 @@ const STREAMS: [&str; 4] =
 /// Notes the symptoms of one request.
 #[derive(Clone)]
 pub(crate) struct Advisor {
-    policy: Arc<Policy>,
+    policy: Arc<ClusterPolicy>,
     settings: Arc<OperationSettings>,
     service: Option<String>,
     method: Method,
@@ -43,12 +42,19 @@ pub(crate) struct Advisor {
 }
 
 impl Advisor {
-    pub(crate) fn new(policy: &Arc<Policy>, route: &RouteMatch<'_>, head: &request::Parts) -> Self {
+    pub(crate) fn new(
+        policy: &Arc<ClusterPolicy>,
+        route: &RouteMatch<'_>,
+        head: &request::Parts,
+    ) -> Self {
         Self::at(policy, route, head.method.clone(), head.uri.clone())
     }
 
     /// For a request of which only the operation is known.
-    pub(crate) fn of_operation(policy: &Arc<Policy>, route: &RouteMatch<'_>) -> Option<Self> {
+    pub(crate) fn of_operation(
+        policy: &Arc<ClusterPolicy>,
+        route: &RouteMatch<'_>,
+    ) -> Option<Self> {
         let (method, path) = match &route.settings.route {
             // Its site has the path of its `match`.
             Some(listed) => (listed.method().clone(), "/"),
@@ -57,7 +63,12 @@ impl Advisor {
         Some(Self::at(policy, route, method, path.parse().ok()?))
     }
 
-    fn at(policy: &Arc<Policy>, route: &RouteMatch<'_>, method: Method, target: Uri) -> Self {
+    fn at(
+        policy: &Arc<ClusterPolicy>,
+        route: &RouteMatch<'_>,
+        method: Method,
+        target: Uri,
+    ) -> Self {
         Self {
             policy: Arc::clone(policy),
             settings: Arc::clone(route.settings),

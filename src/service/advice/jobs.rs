@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::routes::Counter;
 use super::site::SiteRef;
 use super::{Entry, Subject, Symptom, ledger};
-use crate::config::{KeyScope, OperationSettings, Policy, RouteMatch};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{KeyScope, OperationSettings, RouteMatch};
 use crate::problem::Code;
 
 /// Counts the claims of one operation.
@@ -50,7 +51,7 @@ impl JobCounter {
     }
 
     /// The job's key belongs to another operation.
-    pub(crate) fn collided(&self, policy: &Arc<Policy>) {
+    pub(crate) fn collided(&self, policy: &Arc<ClusterPolicy>) {
         let key = (self.counter.site().clone(), Symptom::KeyCollision);
         ledger::note(policy, &key, &self.settings, 0, || None);
     }

@@ -15,7 +15,8 @@ use super::counts::Counts;
 use super::routes;
 use super::sharing::{self, RouteCounts, Routes};
 use super::{Entry, Finding, Site, Subject, Symptom, catalogue, findings};
-use crate::config::{OperationSettings, Policy, SettingsDigest};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{OperationSettings, SettingsDigest};
 use crate::telemetry::log_limit::LogLimit;
 use crate::telemetry::logs::POLICY_ADVICE;
 
@@ -190,7 +191,7 @@ impl Ledger {
     }
 
     /// The advice that still applies under `policy`, ordered by route.
-    pub(crate) fn advice(&self, policy: &Policy) -> Vec<Advice> {
+    pub(crate) fn advice(&self, policy: &ClusterPolicy) -> Vec<Advice> {
         let advice = self.symptoms.keys().filter_map(|key| {
             let counts = self.routes.get(&key.0).map(RouteCounts::total).unwrap_or_default();
             self.advice_for(key, &counts, policy)
@@ -202,7 +203,7 @@ impl Ledger {
     /// them those that move money. Only requests under a route's present settings can mark it.
     pub(crate) fn report<'a>(
         &'a self,
-        policy: &'a Policy,
+        policy: &'a ClusterPolicy,
         advice: &'a [Advice],
     ) -> Vec<RouteReport<'a>> {
         let mut routes =
@@ -231,7 +232,7 @@ impl Ledger {
     /// The operations with `money` that no request has matched, each with its finding.
     pub(crate) fn idle_money_routes<'a>(
         &self,
-        policy: &'a Policy,
+        policy: &'a ClusterPolicy,
     ) -> Vec<(Site, &'a OperationSettings, Finding)> {
         let operations = self.routes.keys().filter_map(|site| site.settings(policy));
         let used = BTreeSet::from_iter(operations.map(|settings| &settings.name));
@@ -251,7 +252,7 @@ impl Ledger {
         &self,
         key: &(Site, Symptom),
         counts: &Counts,
-        policy: &Policy,
+        policy: &ClusterPolicy,
     ) -> Option<Advice> {
         let (site, symptom) = key.clone();
         let tally = self.symptoms.get(key)?;
@@ -264,7 +265,7 @@ impl Ledger {
 
 /// Counts a symptom in this process. `field` is called only when the symptom is logged.
 pub(super) fn note(
-    policy: &Policy,
+    policy: &ClusterPolicy,
     key: &(Site, Symptom),
     settings: &OperationSettings,
     measure: u64,
@@ -280,7 +281,7 @@ pub(super) fn note(
 }
 
 /// Logs the advice for a symptom that this process has counted, if there is any.
-pub(super) fn announce(policy: &Policy, key: &(Site, Symptom)) {
+pub(super) fn announce(policy: &ClusterPolicy, key: &(Site, Symptom)) {
     let counts = routes::local_of(&key.0);
     let advice = lock().advice_for(key, &counts, policy);
     if let Some(advice) = advice {
@@ -293,7 +294,7 @@ pub(crate) fn mute_log() {
     IS_MUTED.store(true, Ordering::Relaxed);
 }
 
-fn log(advice: &Advice, policy: &Policy) {
+fn log(advice: &Advice, policy: &ClusterPolicy) {
     if IS_MUTED.load(Ordering::Relaxed) {
         return;
     }

@@ -7,20 +7,21 @@ use protocol::{Millis, Timestamp};
 
 use super::ledger::{Ledger, ROUTES_PER_KIND};
 use super::*;
+use crate::config::naming::ClusterPolicy;
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 const LOCKED: Symptom = Symptom::StoredRefusal { status: 409 };
 
-fn policy(text: &str) -> Policy {
-    Policy::parse(Path::new("policy.toml"), text).unwrap().0
+fn policy(text: &str) -> ClusterPolicy {
+    ClusterPolicy::from(Policy::parse(Path::new("policy.toml"), text).unwrap().0)
 }
 
-fn site(policy: &Policy, path: &str) -> Site {
+fn site(policy: &ClusterPolicy, path: &str) -> Site {
     let route = policy.matching(&Method::POST, path);
     Site::new(route.settings, route.service, &Method::POST, path)
 }
 
-fn seen(policy: &Policy, symptom: Symptom, measure: u64) -> Ledger {
+fn seen(policy: &ClusterPolicy, symptom: Symptom, measure: u64) -> Ledger {
     let mut ledger = Ledger::default();
     let settings = policy.matching(&Method::POST, "/orders/7/pay").settings;
     ledger.count((site(policy, "/orders/7/pay"), symptom), settings, measure, NOW);

@@ -20,7 +20,7 @@ use protocol::{Claim, Command, CommandOutput, RecordName, ShardPosition, Timesta
 use tokio::sync::watch;
 
 use super::{DigestResult, Store};
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::problem::Problem;
 use crate::service::encryption::Encryption;
 
@@ -73,7 +73,8 @@ calls! {
     fn feature_version() -> u16 = client.feature_version();
     fn seen(name: &RecordName) -> Submitted<ShardPosition> = encryption.seen(client, name);
     fn outline_secret() -> [u8; 32] = client.outline_secret();
-    fn missing_key(policy: &Policy) -> Option<String> = encryption.mismatch(policy.encryption);
+    fn missing_key(policy: &ClusterPolicy) -> Option<String> =
+        encryption.mismatch(policy.encryption);
     fn stored_name(name: &RecordName) -> Submitted<RecordName> = encryption.stored_name(name);
     fn possible_names(name: &RecordName) -> Vec<RecordName> = encryption.possible_names(name);
     fn hides_keys() -> bool = encryption.hides_keys();

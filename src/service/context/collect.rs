@@ -10,11 +10,12 @@ use ring::hmac::{self, HMAC_SHA256};
 
 use super::{Context, Coverage, Hash, IGNORED, Label, Part, hosts};
 use crate::auth::tenant::{cookies, may_hold_credential};
+use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::{
     ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, PASSTHROUGH_PREFIX,
     TRUSTED_CREDENTIAL,
 };
-use crate::config::{CallerKind, CredentialSource, Ignored, Policy, Rotation, RouteMatch};
+use crate::config::{CallerKind, CredentialSource, Ignored, Rotation, RouteMatch};
 use crate::net::header_roles::{Role, is_session_cookie, is_transit_cookie, is_transit_header};
 use crate::problem::Problem;
 use crate::service::backend::Store;
@@ -31,7 +32,7 @@ type Values<'a> = BTreeMap<(Part, &'a [u8]), Vec<&'a [u8]>>;
 
 /// Finds the context of a request for `record`.
 pub(crate) struct Collector<'a> {
-    pub(crate) policy: &'a Policy,
+    pub(crate) policy: &'a ClusterPolicy,
     pub(crate) route: &'a RouteMatch<'a>,
     pub(crate) record: &'a NamedRecord,
     pub(crate) store: &'a Store,
@@ -264,7 +265,7 @@ impl Collector<'_> {
 }
 
 /// Whether a trusted proxy sets the header. It names a record, or holds a secret that is rotated.
-fn is_of_proxy(policy: &Policy, name: &HeaderName) -> bool {
+fn is_of_proxy(policy: &ClusterPolicy, name: &HeaderName) -> bool {
     policy.auth.headers().chain(policy.auth.trusted_caller()).any(|it| it == name)
 }
 

@@ -4,7 +4,8 @@
 use http::header::HOST;
 use protocol::key::NaturalKey;
 
-use crate::config::{Field, Policy, RouteMatch, Source};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{Field, RouteMatch, Source};
 use crate::net::surrogates;
 use crate::problem::Problem;
 use crate::service::claim_input::{ClaimContent, HttpRequest};
@@ -36,7 +37,7 @@ impl Call {
     /// # Errors
     ///
     /// If the policy does not protect it, or would give the call's request to another operation.
-    pub(crate) fn route<'a>(&self, policy: &'a Policy) -> Result<RouteMatch<'a>, Problem> {
+    pub(crate) fn route<'a>(&self, policy: &'a ClusterPolicy) -> Result<RouteMatch<'a>, Problem> {
         policy.disabled.check_operation(&self.operation)?;
         let route = policy.named(&self.operation).ok_or_else(|| {
             let detail = "\"operation\" is not the name of an operation that this policy protects";
@@ -60,7 +61,10 @@ impl Call {
     /// # Errors
     ///
     /// If this process cannot read the operation.
-    pub(crate) fn settings<'a>(&self, policy: &'a Policy) -> Result<RouteMatch<'a>, Problem> {
+    pub(crate) fn settings<'a>(
+        &self,
+        policy: &'a ClusterPolicy,
+    ) -> Result<RouteMatch<'a>, Problem> {
         policy.disabled.check_operation(&self.operation)?;
         let active = policy.named(&self.operation);
         let active = active.filter(|it| it.listed || policy.former.is_empty());
@@ -81,7 +85,7 @@ impl Call {
     /// operation's prefix identifies its `service`.
     pub(super) fn route_of_request<'a>(
         &self,
-        policy: &'a Policy,
+        policy: &'a ClusterPolicy,
         service: Option<&'a str>,
     ) -> Option<RouteMatch<'a>> {
         let request = self.request()?;

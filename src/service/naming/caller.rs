@@ -4,9 +4,9 @@ use http::request::Parts;
 
 use super::record::Identified;
 use crate::auth::tenant::{Identity, Tenants, unauthenticated};
-use crate::config::naming::{ApiKeyOwner, NamingEnd};
+use crate::config::naming::{ApiKeyOwner, ClusterPolicy, NamingEnd};
 use crate::config::policy::reserved::{ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
-use crate::config::{CallerKind, Policy, RouteMatch};
+use crate::config::{CallerKind, RouteMatch};
 use crate::problem::Problem;
 use crate::service::backend::Store;
 
@@ -100,7 +100,7 @@ impl Caller<'_> {
     /// If a former authentication method is unavailable, so that an identity may be missing.
     pub(super) async fn former_identities(
         &self,
-        active: &Policy,
+        active: &ClusterPolicy,
         active_route: Option<&RouteMatch<'_>>,
         index: Option<usize>,
         route: &RouteMatch<'_>,
@@ -170,5 +170,17 @@ impl Caller<'_> {
         });
         let identities = identity.iter().chain(switched.map(|(identity, _)| identity));
         identities.map(|identity| self.through(identity, route)).collect()
+    }
+}
+
+impl From<&ApiKeyOwner> for Identity {
+    fn from(owner: &ApiKeyOwner) -> Self {
+        Self { tenant: owner.tenant.as_str().into(), credential: owner.credential.as_str().into() }
+    }
+}
+
+impl From<&Identity> for ApiKeyOwner {
+    fn from(owner: &Identity) -> Self {
+        Self { tenant: owner.tenant.to_string(), credential: owner.credential.to_string() }
     }
 }

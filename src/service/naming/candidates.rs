@@ -11,8 +11,8 @@ use super::caller::{Caller, FormerIdentity};
 use super::readings::{Reading, readings};
 use super::record::{NamedRecord, RequestKey, Subject};
 use crate::auth::tenant::Identity;
-use crate::config::naming::NamingEnd;
-use crate::config::{Mode, OperationSettings, Policy, Route, RouteMatch};
+use crate::config::naming::{ClusterPolicy, NamingEnd};
+use crate::config::{Mode, OperationSettings, Route, RouteMatch};
 use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::claim_input::{ClaimContent, HttpRequest};
@@ -22,7 +22,7 @@ pub(super) struct Candidate {
     /// It has the current set name of its home, whichever of the home's sets stores it.
     pub(super) record: NamedRecord,
     /// The policy that named it, which determines its stored name.
-    pub(super) policy: Arc<Policy>,
+    pub(super) policy: Arc<ClusterPolicy>,
     pub(super) service: Option<String>,
     /// The targets that a former policy may have put in its fingerprint, the most likely first.
     pub(super) targets: Vec<String>,
@@ -48,7 +48,7 @@ pub(super) struct Candidate {
 impl Candidate {
     /// The current name, for the draining sets of its home. Nothing starts in those, so they need
     /// no boundary.
-    pub(super) fn current(record: NamedRecord, active: &Arc<Policy>) -> Self {
+    pub(super) fn current(record: NamedRecord, active: &Arc<ClusterPolicy>) -> Self {
         let (policy, ends) = (Arc::clone(active), [NamingEnd::OPEN; 3]);
         Self {
             record,
@@ -89,7 +89,7 @@ impl Candidate {
 ///
 /// If a former name cannot be computed now.
 pub(super) async fn candidates(
-    active: &Arc<Policy>,
+    active: &Arc<ClusterPolicy>,
     caller: Caller<'_>,
     subject: &Subject,
     keys: &FormerKeys,
@@ -194,7 +194,7 @@ fn merged(candidates: Vec<Candidate>) -> Vec<Candidate> {
 /// Pairs each identity with each home that its tenant has had, and with the ends of both and of the
 /// rules. Leaves out the pair that gives the current name.
 fn with_homes<'a>(
-    active: &'a Policy,
+    active: &'a ClusterPolicy,
     identities: &'a [FormerIdentity],
     rules_end: NamingEnd,
 ) -> Vec<(&'a FormerIdentity, Option<&'a str>, [NamingEnd; 3])> {
@@ -218,7 +218,7 @@ pub(super) struct FormerKeys(BTreeMap<(Option<usize>, usize), Vec<RequestKey>>);
 
 impl FormerKeys {
     /// Reads the request once for each distinct set of key settings. This may parse its body.
-    pub(super) fn of(active: &Policy, subject: &Subject) -> Self {
+    pub(super) fn of(active: &ClusterPolicy, subject: &Subject) -> Self {
         let (former, mut all) = (active.former.policies(), BTreeMap::new());
         let mut known: Vec<(&OperationSettings, Option<String>, Vec<RequestKey>)> = Vec::new();
         for index in (0..former.len()).map(Some).chain([None]) {
@@ -252,7 +252,7 @@ impl FormerKeys {
 }
 
 fn keys(
-    active: &Policy,
+    active: &ClusterPolicy,
     subject: &Subject,
     Reading { route, request, .. }: &Reading<'_>,
 ) -> Vec<RequestKey> {
@@ -270,7 +270,7 @@ fn keys(
 }
 
 /// Whether a test has injected the bug of skipping this former policy.
-fn is_skipped(active: &Policy, index: Option<usize>) -> bool {
+fn is_skipped(active: &ClusterPolicy, index: Option<usize>) -> bool {
     let oldest = active.former.policies().len().saturating_sub(1);
     (index == Some(0) && is_armed("NewestNamingSkipped"))
         || (index == Some(oldest) && is_armed("OldestNamingSkipped"))

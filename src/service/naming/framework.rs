@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use http::{HeaderMap, Method, Uri};
 
-use crate::config::{Policy, Route, RouteMatch};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{Route, RouteMatch};
 use crate::service::claim_input::HttpRequest;
 
 /// How an application routes one request, as its middleware reports it.
@@ -37,7 +38,7 @@ impl Framework {
 
     pub(crate) fn spellings(
         &self,
-        policy: &Policy,
+        policy: &ClusterPolicy,
         method: &Method,
         headers: &HeaderMap,
     ) -> Spellings {
@@ -71,7 +72,11 @@ impl Framework {
     }
 
     /// Every form in which `policy` may have stored `request`.
-    pub(super) fn readings(&self, policy: &Policy, request: &HttpRequest) -> Vec<HttpRequest> {
+    pub(super) fn readings(
+        &self,
+        policy: &ClusterPolicy,
+        request: &HttpRequest,
+    ) -> Vec<HttpRequest> {
         let reading = |uri: &Uri, routed: Option<&Uri>| HttpRequest {
             target: uri.path_and_query().map_or("/", |it| it.as_str()).to_owned(),
             route_path: routed.map(|it| it.path().to_owned()),
@@ -99,7 +104,7 @@ impl Framework {
     /// The received path, with the canonical spelling of `route` below the root. `path` matched it.
     pub(crate) fn whole_path(
         &self,
-        policy: &Policy,
+        policy: &ClusterPolicy,
         route: &RouteMatch<'_>,
         path: &str,
     ) -> Option<String> {

@@ -4,8 +4,8 @@ use http::Method;
 
 use super::call::Call;
 use super::record::Subject;
-use crate::config::naming::{FormerPolicy, LinkedName, NamingEnd};
-use crate::config::{Policy, RouteMatch, parse_unlisted};
+use crate::config::naming::{ClusterPolicy, FormerPolicy, LinkedName, NamingEnd};
+use crate::config::{RouteMatch, parse_unlisted};
 use crate::service::claim_input::HttpRequest;
 
 /// An operation that may have protected a request.
@@ -21,7 +21,7 @@ pub(super) struct Reading<'a> {
 
 /// The readings of the request by the active policy, or by its former policy number `index`.
 pub(super) fn readings<'a>(
-    active: &'a Policy,
+    active: &'a ClusterPolicy,
     index: Option<usize>,
     subject: &Subject,
 ) -> Vec<Reading<'a>> {
@@ -39,7 +39,7 @@ pub(super) fn readings<'a>(
 
 /// A former policy chose among the framework's paths itself.
 pub(super) fn of_request<'a>(
-    active: &Policy,
+    active: &ClusterPolicy,
     former: &'a FormerPolicy,
     request: &HttpRequest,
 ) -> Vec<Reading<'a>> {
@@ -82,7 +82,7 @@ pub(super) fn of_request<'a>(
 /// Adds a reading for each of the `links` that leads to a further operation of `policy`.
 fn add_linked<'a>(
     readings: &mut Vec<Reading<'a>>,
-    policy: &'a Policy,
+    policy: &'a ClusterPolicy,
     links: &[LinkedName],
     reading: impl Fn(RouteMatch<'a>) -> Reading<'a>,
 ) {
@@ -102,7 +102,7 @@ fn add_linked<'a>(
 }
 
 /// The call may have been written for the former policy or for the active one.
-fn of_call<'a>(active: &Policy, former: &'a FormerPolicy, call: &Call) -> Vec<Reading<'a>> {
+fn of_call<'a>(active: &ClusterPolicy, former: &'a FormerPolicy, call: &Call) -> Vec<Reading<'a>> {
     let policy = &*former.policy;
     let reading = |route: RouteMatch<'a>, path: Option<&str>| {
         let mut request = call.request().map(|it| it.at(path.unwrap_or(it.path())));
@@ -129,7 +129,7 @@ fn of_call<'a>(active: &Policy, former: &'a FormerPolicy, call: &Call) -> Vec<Re
 /// The end of the last naming, from `former` on, in which the call's name did not have the route of
 /// its `successor`.
 fn routed_since(
-    active: &Policy,
+    active: &ClusterPolicy,
     former: &FormerPolicy,
     call: &Call,
     successor: &RouteMatch<'_>,
@@ -145,7 +145,7 @@ fn routed_since(
 /// The former operations with the route of the call's `successor`, and then those with another path
 /// of it, each with that path.
 fn by_route<'a>(
-    active: &Policy,
+    active: &ClusterPolicy,
     former: &'a FormerPolicy,
     call: &Call,
     successor: &RouteMatch<'_>,

@@ -8,7 +8,8 @@ use protocol::{Fingerprint, RecordName, RequestDigest, Scope};
 use super::call::Call;
 use super::key::{client_key, header_key};
 use crate::auth::tenant::{Identity, unnamed_pieces};
-use crate::config::{FALLBACK_KEY_HEADER, OperationSettings, Policy, RouteMatch};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{FALLBACK_KEY_HEADER, OperationSettings, RouteMatch};
 use crate::problem::Problem;
 use crate::service::claim_input::{Binding, ClaimContent, HttpRequest};
 use crate::service::record_key::RecordKey;
@@ -72,7 +73,10 @@ impl Subject {
     /// # Errors
     ///
     /// As for [`Call::settings`].
-    pub(crate) fn settings<'a>(&self, policy: &'a Policy) -> Result<RouteMatch<'a>, Problem> {
+    pub(crate) fn settings<'a>(
+        &self,
+        policy: &'a ClusterPolicy,
+    ) -> Result<RouteMatch<'a>, Problem> {
         match self {
             Self::Request(request) => Ok(request.route(policy)),
             Self::Call(call) => call.settings(policy),
@@ -97,7 +101,7 @@ impl Subject {
     }
 
     /// Gives its request the canonical path of `route`, its operation in `policy`.
-    pub(super) fn spell(&mut self, policy: &Policy, route: &RouteMatch<'_>) {
+    pub(super) fn spell(&mut self, policy: &ClusterPolicy, route: &RouteMatch<'_>) {
         match self {
             Self::Request(request) => request.spell(route),
             call => call.request_mut().into_iter().for_each(|it| it.spell_in_call(policy, route)),
@@ -242,8 +246,8 @@ impl NamedRecord {
         Ok(RequestKey::of_request(route, &request)?.record(route, &caller, None))
     }
 
-    /// The record of a request without a key, which only shadow mode keeps, and its scope. Its name
-    /// is left empty, because it depends on the fingerprint.
+    /// The record of a request without a key, which only shadow mode keeps, and its scope in the
+    /// shard `set`. Its name is left empty, because it depends on the fingerprint.
     ///
     /// # Errors
     ///
@@ -252,11 +256,13 @@ impl NamedRecord {
         route: &RouteMatch<'_>,
         identity: &Identity,
         request: &HttpRequest,
+        set: Option<&str>,
     ) -> Result<(Self, Scope), Problem> {
         let caller = Identified::client(identity, route, &request.headers);
         let mut request = request.clone();
         request.spell(route);
         let scope = caller.scope(route, request.sub_account(route.settings)?);
+        let scope = Scope { home: set.map(str::to_owned), ..scope };
         Ok((Self::new(RecordName::from_bytes(Vec::new()), route, &caller), scope))
     }
 

@@ -1,7 +1,8 @@
 //! The path by which a request is read and compared. The upstream gets the one that was sent.
 
+use crate::config::RouteMatch;
+use crate::config::naming::ClusterPolicy;
 use crate::config::spelling::decode_non_ascii;
-use crate::config::{Policy, RouteMatch};
 use crate::service::claim_input::HttpRequest;
 
 /// What replaces the target of a request. The default replaces nothing.
@@ -26,7 +27,7 @@ impl HttpRequest {
     }
 
     /// Like [`Self::spell`], for the request in a call that names the operation `named`.
-    pub(super) fn spell_in_call(&mut self, policy: &Policy, named: &RouteMatch<'_>) {
+    pub(super) fn spell_in_call(&mut self, policy: &ClusterPolicy, named: &RouteMatch<'_>) {
         if named.has_route() {
             self.spell(&policy.matching_in(named.service, &self.method, self.path()));
         }
@@ -64,7 +65,7 @@ impl HttpRequest {
     }
 
     /// The request's operation in `policy`.
-    pub(crate) fn route<'a>(&self, policy: &'a Policy) -> RouteMatch<'a> {
+    pub(crate) fn route<'a>(&self, policy: &'a ClusterPolicy) -> RouteMatch<'a> {
         let matching = |path: &str| policy.matching_request(&self.method, path, &self.headers);
         let Some(path) = &self.route_path else { return matching(self.path()) };
         let mut route = matching(path);

@@ -9,9 +9,8 @@ use super::candidates::FormerKeys;
 use super::key::brings_key;
 use super::readings;
 use super::record::Subject;
-use crate::config::{
-    FALLBACK_KEY_HEADER, Field, Mode, OperationSettings, Policy, RouteMatch, Source,
-};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{FALLBACK_KEY_HEADER, Field, Mode, OperationSettings, RouteMatch, Source};
 use crate::service::claim_input::HttpRequest;
 use crate::service::field_key::may_be_in_body;
 
@@ -27,7 +26,7 @@ pub(crate) enum FormerInput {
 }
 
 /// What the former namings read of `request`, or `None` if its head shows that it has no key.
-pub(crate) fn former_input(policy: &Policy, request: &HttpRequest) -> Option<FormerInput> {
+pub(crate) fn former_input(policy: &ClusterPolicy, request: &HttpRequest) -> Option<FormerInput> {
     if !matches!(request.method, Method::POST | Method::PATCH) {
         return None;
     }
@@ -58,7 +57,7 @@ pub(crate) fn former_input(policy: &Policy, request: &HttpRequest) -> Option<For
 }
 
 /// Whether a former naming finds a key in `request`, whoever sent it.
-pub(crate) fn has_former_key(policy: &Policy, request: &HttpRequest) -> bool {
+pub(crate) fn has_former_key(policy: &ClusterPolicy, request: &HttpRequest) -> bool {
     let subject = Subject::Request(request.clone()).parsing_once();
     policy.former.unreadable.is_some() || FormerKeys::of(policy, &subject).has_former()
 }
@@ -66,7 +65,7 @@ pub(crate) fn has_former_key(policy: &Policy, request: &HttpRequest) -> bool {
 /// The former operations that may have a real record of the request. Those in shadow mode have the
 /// records of imports and workers, which take effect when shadow mode ends.
 fn protecting<'a>(
-    policy: &'a Policy,
+    policy: &'a ClusterPolicy,
     request: &'a HttpRequest,
 ) -> impl Iterator<Item = RouteMatch<'a>> {
     let is_enforced = |route: &RouteMatch<'_>| route.settings.mode == Mode::Enforce;

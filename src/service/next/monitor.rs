@@ -15,7 +15,7 @@ use protocol::{Millis, Record, RecordName, Timestamp};
 use tokio::sync::watch;
 
 use super::{Forecast, is_listed_as_retried};
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::net::shutdown::Stop;
 use crate::telemetry::metrics::reconciler::{UNFINISHED, UNFINISHED_AGE};
 
@@ -67,7 +67,7 @@ struct Monitor {
 /// Runs until `stop`. It is idle until a policy is loaded.
 pub(crate) async fn run(
     client: Client,
-    policy: watch::Receiver<Option<Arc<Policy>>>,
+    policy: watch::Receiver<Option<Arc<ClusterPolicy>>>,
     mut stop: Stop,
 ) {
     // A standalone gateway leads no shard.

@@ -22,7 +22,7 @@ use super::plan::Plan;
 use super::progress::NamingProgress;
 use super::upgrade::refuse_newer_settings;
 use super::{drain, revival, sets, since_backup, suspensions};
-use crate::config::naming::RULES_MAX;
+use crate::config::naming::{ClusterPolicy, RULES_MAX};
 use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy};
 use crate::net::offload;
 use crate::service::audit::AuditError;
@@ -203,7 +203,7 @@ impl ApplyError {
 /// Refuses to begin storing requests without a key, which would fail every one of them.
 fn require_request_key(
     backend: &Store,
-    policy: &Policy,
+    policy: &ClusterPolicy,
     active: Option<&cluster::meta::PolicyDocument>,
 ) -> Result<(), ApplyError> {
     let is_keyless = policy.stores_requests() && backend.lacks_request_key();
@@ -249,7 +249,7 @@ pub(crate) async fn apply(
     let size = bytes + document.len() + active.policy.as_ref().map_or(0, |it| it.text.len());
     let (folder, is_restore) = (update.folder.clone(), update.from_backup.is_some());
     let restored = is_restore.then(|| update.backup_namings.sets.clone());
-    let work = move || Plan::new(update, policy, warnings, &active, &document);
+    let work = move || Plan::new(update, policy.into(), warnings, &active, &document);
     let mut plan = offload::run_unqueued(size, work).await?;
     if let Some((active, next)) = metadata.policy.as_ref().zip(plan.next.as_ref())
         && !may_revive

@@ -7,8 +7,10 @@ use cluster::{CensusGroup, CensusRequest, Client, RecordCount, SubmitError};
 use protocol::record::Retention;
 use protocol::{Fence, Timestamp};
 
-use crate::config::naming::{FormerNaming, FoundSpellings, NO_BOUNDARY, NamingHistory};
-use crate::config::{Mode, OperationSettings, Policy};
+use crate::config::naming::{
+    ClusterPolicy, FormerNaming, FoundSpellings, NO_BOUNDARY, NamingHistory,
+};
+use crate::config::{Mode, OperationSettings};
 use crate::service::journal;
 
 /// The timeout for one page, including the retention changes in it.
@@ -30,7 +32,7 @@ pub(super) enum Raise {
 /// The records of each former naming.
 pub(super) struct Census<'a> {
     /// The policy that `history` belongs to, with its former namings attached.
-    policy: &'a Policy,
+    policy: &'a ClusterPolicy,
     history: &'a NamingHistory,
     /// For each naming with rules: the entries that have records, and all its records.
     rules: HashMap<u64, (BTreeSet<String>, RecordCount)>,
@@ -56,7 +58,7 @@ impl<'a> Census<'a> {
     /// If a shard is unavailable.
     pub(super) async fn take(
         client: &Client,
-        policy: &'a Policy,
+        policy: &'a ClusterPolicy,
         history: &'a NamingHistory,
         naming: u64,
         raise: Raise,
@@ -103,7 +105,7 @@ impl<'a> Census<'a> {
         Ok(census)
     }
 
-    fn new(policy: &'a Policy, history: &'a NamingHistory) -> Self {
+    fn new(policy: &'a ClusterPolicy, history: &'a NamingHistory) -> Self {
         let tenants = history.namings.iter().flat_map(|naming| {
             naming.tenants().into_iter().map(|it| (it.map(str::to_owned), boundary(naming)))
         });

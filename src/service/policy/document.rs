@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use cluster::meta::{PolicyDocument, PolicyTerms};
 
+use crate::config::naming::ClusterPolicy;
 use crate::config::{ConfigError, Diagnostic, Kind, Policy, TenantBlocks};
 
 /// The file name shown in diagnostics.
@@ -87,10 +88,10 @@ pub(super) fn pin_meaning(policy: &mut Policy, terms: &PolicyTerms) -> Vec<Diagn
 pub(crate) fn read(
     document: &PolicyDocument,
     folder: &Path,
-) -> Result<(Policy, Vec<Diagnostic>), ConfigError> {
+) -> Result<(ClusterPolicy, Vec<Diagnostic>), ConfigError> {
     let (mut policy, mut warnings) = Policy::parse_accepted(&place(folder), &document.text)?;
     warnings.extend(pin_meaning(&mut policy, &document.terms));
-    Ok((policy.named_by(document.naming), warnings))
+    Ok((ClusterPolicy::from(policy).named_by(document.naming), warnings))
 }
 
 /// Like [`read`], without the tenants and with the former namings in `namings`.
@@ -98,9 +99,9 @@ pub(crate) fn read_rules(
     document: &PolicyDocument,
     namings: &[u8],
     folder: &Path,
-) -> Result<Policy, ConfigError> {
+) -> Result<ClusterPolicy, ConfigError> {
     let (file, text) = (place(folder), TenantBlocks::without_tenants(&document.text));
     let (mut policy, _) = Policy::parse_accepted(&file, &text)?;
     pin_meaning(&mut policy, &document.terms);
-    Ok(policy.with_former_namings(namings, &file))
+    Ok(ClusterPolicy::from(policy).with_former_namings(namings, &file))
 }

@@ -2,14 +2,15 @@
 
 use std::path::Path;
 
-use crate::config::{Diagnostic, OperationSettings, Policy, Route, Severity};
+use crate::config::naming::ClusterPolicy;
+use crate::config::{Diagnostic, OperationSettings, Route, Severity};
 
 const FORWARD_AUTH_REPLACED: &str = "keys that were used under [auth.forward] are still found \
     through its endpoint, so keep that running until they expire. A retry whose credential the \
     endpoint refuses cannot find its key, and executes again. Until then, all credentials of one \
     caller can also still replay that caller's earlier responses";
 
-pub(super) fn warnings(old: &Policy, new: &Policy, file: &Path) -> Vec<Diagnostic> {
+pub(super) fn warnings(old: &ClusterPolicy, new: &ClusterPolicy, file: &Path) -> Vec<Diagnostic> {
     let warning = |rule, message: String| Diagnostic {
         severity: Severity::Warning,
         ..Diagnostic::of_file(file, rule, message)
@@ -38,7 +39,7 @@ pub(super) fn warnings(old: &Policy, new: &Policy, file: &Path) -> Vec<Diagnosti
 }
 
 /// Whether `old` let the unknown outcomes of requests for `operation` expire.
-fn expired_under(old: &Policy, operation: &OperationSettings) -> bool {
+fn expired_under(old: &ClusterPolicy, operation: &OperationSettings) -> bool {
     if operation.route.is_none() {
         return old.defaults().on_unknown.expires_requests();
     }

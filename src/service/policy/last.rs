@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::document::{is_staged, read};
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 
 const FORMAT: u32 = 1;
 
@@ -38,7 +38,7 @@ impl LastPolicy {
     }
 
     /// Reads the policy. A trusted proxy may have been revoked since, so it names no caller.
-    pub(crate) fn load(&self, folder: &Path) -> Option<Policy> {
+    pub(crate) fn load(&self, folder: &Path) -> Option<ClusterPolicy> {
         let saved = serde_json::from_slice::<Saved>(&fs::read(&self.file).ok()?).ok();
         let saved = saved.filter(|it| it.format == FORMAT && it.cluster == self.cluster);
         let Some((mut policy, _)) = saved.and_then(|it| read(&it.policy, folder).ok()) else {

@@ -11,9 +11,9 @@ use super::diff::Difference;
 use super::document::{document, has_rest_routes, is_staged, place, read};
 use super::{RESTORE_AUTHOR, audit, earlier_keys, lockout};
 use crate::config::naming::{
-    Barrier, FormerNaming, NO_BOUNDARY, NamingHistory, PolicyChange, RULES_MAX,
+    Barrier, ClusterPolicy, FormerNaming, NO_BOUNDARY, NamingHistory, PolicyChange, RULES_MAX,
 };
-use crate::config::{Diagnostic, Policy, Severity};
+use crate::config::{Diagnostic, Severity};
 
 /// What applying a policy involves.
 pub(super) struct Plan {
@@ -28,9 +28,9 @@ pub(super) struct Plan {
     /// The `money` operations that must have no live key, because workers lose their names.
     pub(super) renamed_payments: BTreeSet<String>,
     /// The new policy, with `history` attached.
-    pub(super) policy: Policy,
+    pub(super) policy: ClusterPolicy,
     /// The active policy, if the last of `history` is what this change keeps of it.
-    pub(super) replaced: Option<Policy>,
+    pub(super) replaced: Option<ClusterPolicy>,
 }
 
 impl Plan {
@@ -38,7 +38,7 @@ impl Plan {
     /// for large policies.
     pub(super) fn new(
         update: PolicyUpdate,
-        mut policy: Policy,
+        mut policy: ClusterPolicy,
         mut warnings: Vec<Diagnostic>,
         metadata: &Meta,
         stored: &Bytes,
@@ -232,7 +232,11 @@ impl Plan {
 }
 
 /// The differences, and whether `active` already is `policy`.
-fn compare(active: Option<&PolicyDocument>, policy: &Policy, text: &str) -> (Difference, bool) {
+fn compare(
+    active: Option<&PolicyDocument>,
+    policy: &ClusterPolicy,
+    text: &str,
+) -> (Difference, bool) {
     let mut difference = Difference::between(active.map_or("", |active| &active.text), text);
     let Some(active) = active.filter(|it| it.text == text) else { return (difference, false) };
     if has_rest_routes(&active.terms) == policy.rest_routes().next().is_some() {

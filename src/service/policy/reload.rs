@@ -17,7 +17,7 @@ use super::document::{is_staged, pin_meaning};
 use super::{NamingProgress, place, read, since_backup};
 use crate::auth::published;
 use crate::config::Policy;
-use crate::config::naming::SetNames;
+use crate::config::naming::{ClusterPolicy, SetNames};
 use crate::net::listener::Routes;
 use crate::net::offload;
 use crate::service::backend::Store;
@@ -35,7 +35,7 @@ const RELOAD_PAUSE: Duration = Duration::from_secs(2);
 pub(crate) async fn watch_policy(
     backend: Store,
     folder: PathBuf,
-    mut take: impl FnMut(Arc<Policy>, u64) + Send + 'static,
+    mut take: impl FnMut(Arc<ClusterPolicy>, u64) + Send + 'static,
 ) {
     if let Some(client) = backend.client() {
         super::spellings::before_first_policy(client).await;
@@ -81,7 +81,7 @@ pub(crate) async fn watch_policy(
 }
 
 /// Reads the active policy with its former namings.
-fn load(document: &PolicyDocument, namings: &[u8], folder: &Path) -> Policy {
+fn load(document: &PolicyDocument, namings: &[u8], folder: &Path) -> ClusterPolicy {
     let policy = load_active(document, folder).with_former_namings(namings, &place(folder));
     if let Some(error) = &policy.former.unreadable {
         metrics::gauge!(POLICY_DEGRADED).set(1);
@@ -96,7 +96,7 @@ fn load(document: &PolicyDocument, namings: &[u8], folder: &Path) -> Policy {
 
 /// Reads as much of the active policy as possible. Keeping the previous one instead would accept
 /// revoked keys and leave new routes unprotected.
-fn load_active(document: &PolicyDocument, folder: &Path) -> Policy {
+fn load_active(document: &PolicyDocument, folder: &Path) -> ClusterPolicy {
     let (version, result) = (document.version, read(document, folder));
     metrics::gauge!(POLICY_DEGRADED).set(u8::from(result.is_err()));
     match result {
@@ -121,7 +121,7 @@ fn load_active(document: &PolicyDocument, folder: &Path) -> Policy {
             );
             let mut policy = Policy::parse_partially(&place(folder), &document.text);
             pin_meaning(&mut policy, &document.terms);
-            policy.named_by(document.naming)
+            ClusterPolicy::from(policy).named_by(document.naming)
         }
     }
 }

@@ -26,6 +26,7 @@ use super::document::{
 };
 use super::{ApplyError, BackupNamings, PolicyUpdate, apply};
 use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::service::backend::{Store, latest_metadata};
 
 /// The author of a restore, and of the policy that it activates.
@@ -161,12 +162,12 @@ fn policies(
     backup: &PolicyDocument,
     choice: &PolicyChoice,
     folder: &Path,
-) -> Result<(Policy, Option<Policy>), RestoreError> {
+) -> Result<(ClusterPolicy, Option<ClusterPolicy>), RestoreError> {
     let (stored, _) = read(backup, folder).map_err(|error| RestoreError::Backup(error.into()))?;
     let PolicyChoice::Replacement { text, .. } = choice else { return Ok((stored, None)) };
     let (replacement, _) = Policy::parse_at_startup(&place(folder), text)
         .map_err(|error| RestoreError::InvalidReplacement(error.into()))?;
-    Ok((stored, Some(replacement)))
+    Ok((stored, Some(replacement.into())))
 }
 
 /// The update that installs the backup's policy.

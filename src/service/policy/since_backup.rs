@@ -15,8 +15,8 @@ use super::document::is_staged;
 use super::plan::Plan;
 use super::read;
 use super::restore::AUTHOR;
-use crate::config::naming::{PolicyChange, Precedents};
-use crate::config::{OperationSettings, Policy};
+use crate::config::OperationSettings;
+use crate::config::naming::{ClusterPolicy, PolicyChange, Precedents};
 use crate::net::offload;
 use crate::service::backend::Store;
 use crate::service::quarantine::Escapes;
@@ -97,7 +97,7 @@ impl EarlierPolicies {
     }
 
     /// Parses each policy and compares it with `active`.
-    pub(crate) fn compare(&self, active: &Policy) -> Precedents {
+    pub(crate) fn compare(&self, active: &ClusterPolicy) -> Precedents {
         let mut precedents = Precedents::new(active);
         // The policy that replaced the one at hand. `None` stands for the active one.
         let mut next = None;
@@ -130,8 +130,8 @@ impl EarlierPolicies {
 pub(super) async fn with_precedents(
     store: &Store,
     document: &PolicyDocument,
-    mut policy: Policy,
-) -> (Policy, bool) {
+    mut policy: ClusterPolicy,
+) -> (ClusterPolicy, bool) {
     let lookups = policy.listed().filter_map(|it| it.reconcile.as_ref());
     let (max_age, now) = (lookups.map(|it| it.max_age).max(), store.time());
     let matters = |it: &Quarantine| it.ended.is_none() || Some(now.since(it.since)) <= max_age;

@@ -2,10 +2,12 @@ use std::path::Path;
 
 use super::diff::difference;
 use crate::config::Policy;
-use crate::config::naming::{Barrier, PolicyChange};
+use crate::config::naming::{Barrier, ClusterPolicy, PolicyChange};
 
-fn policy(text: &str) -> Policy {
-    Policy::parse(Path::new("policy.toml"), text).expect("the test's policy is right").0
+fn policy(text: &str) -> ClusterPolicy {
+    ClusterPolicy::from(
+        Policy::parse(Path::new("policy.toml"), text).expect("the test's policy is right").0,
+    )
 }
 
 fn operation(route: &str, more: &str) -> String {
@@ -60,7 +62,7 @@ fn moving_routes_into_a_list_changes_nothing() {
     let listed = format!("[[operation]]\nmatch = [{routes}]\n{shared}");
     assert_eq!(difference(&apart, &listed), Vec::<String>::new());
     let (old, new) = (&policy(&apart), &policy(&listed));
-    let settings = |it: &Policy| format!("{:?}", Vec::from_iter(it.listed()));
+    let settings = |it: &ClusterPolicy| format!("{:?}", Vec::from_iter(it.listed()));
     assert_eq!(settings(old), settings(new));
     let barrier = PolicyChange { old, new }.record(&Default::default(), &mut Default::default());
     assert_eq!(barrier, Barrier::Unneeded);

@@ -8,7 +8,8 @@ use cluster::features::{REQUEST_CONTEXT, SUPPORTED, UNIQUE_REFERENCES};
 use super::apply::ApplyError;
 use super::barrier::{PAUSE, STEP};
 use super::settings;
-use crate::config::{OperationSettings, Policy};
+use crate::config::OperationSettings;
+use crate::config::naming::ClusterPolicy;
 use crate::net::offload;
 use crate::service::backend::Store;
 
@@ -16,7 +17,7 @@ use crate::service::backend::Store;
 pub(super) async fn refuse_newer_settings(
     backend: &Store,
     text: &str,
-    policy: &Policy,
+    policy: &ClusterPolicy,
 ) -> Result<(), ApplyError> {
     if backend.features().active >= SUPPORTED {
         return Ok(());
@@ -34,7 +35,7 @@ pub(super) async fn refuse_newer_settings(
 }
 
 /// What needs a later feature version than its setting does, with that version.
-fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + use<> {
+fn newer_values(policy: &ClusterPolicy) -> impl Iterator<Item = (&'static str, u16)> + use<> {
     let listed = |has: fn(&OperationSettings) -> bool| policy.listed().any(has);
     let any = |has: fn(&OperationSettings) -> bool| policy.with_unlisted().any(has);
 
@@ -52,7 +53,10 @@ fn newer_values(policy: &Policy) -> impl Iterator<Item = (&'static str, u16)> + 
         (
             REQUEST_CONTEXT,
             "a header, a cookie or the host in operation.fingerprint.ignore",
-            policy.with_former().flat_map(Policy::with_unlisted).any(|it| !it.ignored.is_empty()),
+            policy
+                .with_former()
+                .flat_map(|policy| policy.with_unlisted())
+                .any(|it| !it.ignored.is_empty()),
         ),
         (
             REQUEST_CONTEXT,
@@ -80,13 +84,17 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::config::Policy;
 
     #[test]
     fn only_a_negated_body_condition_waits_for_its_feature_version() {
         for (test, waits) in [("'fail'", false), ("{ not = 'success' }", true)] {
             let text = format!("defaults.store.release = {{ '' = {test} }}");
             let (policy, _) = Policy::parse(Path::new("policy.toml"), &text).unwrap();
-            assert_eq!(newer_values(&policy).any(|(name, _)| name.contains("\"not\"")), waits);
+            assert_eq!(
+                newer_values(&policy.into()).any(|(name, _)| name.contains("\"not\"")),
+                waits
+            );
         }
     }
 }

@@ -17,8 +17,8 @@ use std::ops::Range;
 use cluster::meta::{EndedScope, Quarantine, QuarantineEnd};
 use protocol::Timestamp;
 
-use crate::config::naming::Ancestry;
-use crate::config::{OperationSettings, Policy};
+use crate::config::OperationSettings;
+use crate::config::naming::{Ancestry, ClusterPolicy};
 
 /// The author that is recorded when a quarantine ends by itself. No admin can have this name.
 pub(super) const AUTHOR: &str = "oncegate:retention";
@@ -47,7 +47,7 @@ pub(super) struct Endings<'a> {
     pub(super) quarantine: &'a Quarantine,
     /// The endings that cover only a tenant, an operation, or one tenant's operation.
     pub(super) scopes: &'a [EndedScope],
-    pub(super) policy: &'a Policy,
+    pub(super) policy: &'a ClusterPolicy,
 }
 
 /// The state of one operation at the moment when its policy was replaced, or now for the active

@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use cluster::meta::{EndedScope, Quarantine};
 
 use super::endings::Endings;
-use crate::config::naming::{MoveTo, PolicyChange, TenantSource};
-use crate::config::{OperationSettings, Policy};
+use crate::config::OperationSettings;
+use crate::config::naming::{ClusterPolicy, MoveTo, PolicyChange, TenantSource};
 
 /// A quarantine and its partial endings, against which a policy change is checked.
 ///
@@ -41,7 +41,7 @@ impl Escapes {
     /// may be in quarantine for any tenant.
     pub(crate) fn is_closed(
         &self,
-        policy: &Policy,
+        policy: &ClusterPolicy,
         tenant: &str,
         operation: &OperationSettings,
     ) -> bool {
@@ -76,7 +76,7 @@ impl Escapes {
 
     /// Returns the closed tenants whose callers `moves` would give to a tenant that is open under
     /// `policy`. Each is described for an error message, as "tenant acme" or "any tenant".
-    pub(crate) fn tenants(&self, policy: &Policy, moves: &[MoveTo<'_>]) -> BTreeSet<String> {
+    pub(crate) fn tenants(&self, policy: &ClusterPolicy, moves: &[MoveTo<'_>]) -> BTreeSet<String> {
         let endings = self.endings(policy);
         let opened = BTreeSet::from_iter(self.scopes.iter().filter_map(|it| it.tenant.as_deref()));
 
@@ -113,7 +113,7 @@ impl Escapes {
         escaping
     }
 
-    fn endings<'a>(&'a self, policy: &'a Policy) -> Endings<'a> {
+    fn endings<'a>(&'a self, policy: &'a ClusterPolicy) -> Endings<'a> {
         Endings { quarantine: &self.quarantine, scopes: &self.scopes, policy }
     }
 }

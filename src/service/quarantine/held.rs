@@ -10,7 +10,8 @@ use std::time::Instant;
 use cluster::IndeterminateRecord;
 use protocol::Timestamp;
 
-use crate::config::{Policy, RouteMatch};
+use crate::config::RouteMatch;
+use crate::config::naming::ClusterPolicy;
 use crate::service::backend::Store;
 
 const PAGE: usize = 100;
@@ -25,7 +26,7 @@ pub(crate) struct HeldPayments {
 impl HeldPayments {
     /// Counts the held payments among the indeterminate records of all shards. Stops early at
     /// `deadline`, or if a page cannot be read.
-    pub(crate) async fn find(store: &Store, policy: &Policy, deadline: Instant) -> Self {
+    pub(crate) async fn find(store: &Store, policy: &ClusterPolicy, deadline: Instant) -> Self {
         let mut count = 0;
         let mut after = None;
         while Instant::now() < deadline {
@@ -45,7 +46,7 @@ impl HeldPayments {
 
 /// Whether a record of `route` may belong to a `money` operation. Middleware names a record after
 /// the path that it received, which can hide the real operation.
-pub(super) fn may_be_payment(policy: &Policy, route: &RouteMatch<'_>) -> bool {
+pub(super) fn may_be_payment(policy: &ClusterPolicy, route: &RouteMatch<'_>) -> bool {
     route.settings.money || policy.framework_routes(route).iter().any(|it| it.settings.money)
 }
 
@@ -55,7 +56,7 @@ pub(super) fn may_be_payment(policy: &Policy, route: &RouteMatch<'_>) -> bool {
 /// That excludes a key that the reconciler will still look up, and one whose request the API has
 /// reported as pending.
 pub(super) fn awaiting_operator<'a>(
-    policy: &'a Policy,
+    policy: &'a ClusterPolicy,
     listed: &IndeterminateRecord,
     now: Timestamp,
 ) -> Option<(String, RouteMatch<'a>)> {

@@ -14,9 +14,9 @@ use utoipa::ToSchema;
 
 use super::endings::Endings;
 use super::restored_at;
-use crate::config::naming::{LookupReach, Precedent};
+use crate::config::naming::{ClusterPolicy, LookupReach, Precedent};
 use crate::config::reconcile::{KeyKind, LookupRule};
-use crate::config::{OperationSettings, Policy, Protect};
+use crate::config::{OperationSettings, Protect};
 use crate::service::backend::Store;
 
 /// The reason to report if the API may know a lost request by a different key, caller or reference
@@ -66,7 +66,7 @@ impl Outlook {
     /// `tenant` selects the operations that may be in quarantine for any tenant.
     pub(crate) fn remaining(
         store: &Store,
-        policy: &Policy,
+        policy: &ClusterPolicy,
         tenant: &str,
         known_until: Timestamp,
     ) -> Vec<Self> {
@@ -81,7 +81,7 @@ impl Outlook {
     }
 
     /// Returns the outlook of `operation`, on the assumption that it is in quarantine.
-    pub(crate) fn of(policy: &Policy, operation: &OperationSettings, times: Times) -> Self {
+    pub(crate) fn of(policy: &ClusterPolicy, operation: &OperationSettings, times: Times) -> Self {
         let end = |it: &Precedent| it.retention.until(times.restored_at.plus(it.drain));
         let ends_at = policy.precedents.of(operation).and_then(end);
         let decided = decider(policy, operation, times);
@@ -108,7 +108,7 @@ impl Outlook {
 ///
 /// A journal takes precedence over a takeover, and a takeover over a lookup.
 fn decider(
-    policy: &Policy,
+    policy: &ClusterPolicy,
     operation: &OperationSettings,
     Times { known_until, now, .. }: Times,
 ) -> Result<(Decider, Timestamp), &'static str> {
@@ -146,7 +146,7 @@ fn decider(
 /// The lookup is built from the retry, because the first attempt was lost. A miss therefore proves
 /// something only if the lookup uses values that are the same in both attempts.
 pub(super) fn lookup_max_age(
-    policy: &Policy,
+    policy: &ClusterPolicy,
     operation: &OperationSettings,
 ) -> Result<Millis, &'static str> {
     let lookup = operation.reconcile.as_ref().ok_or("it has no reconciler")?;

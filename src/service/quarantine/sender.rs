@@ -15,7 +15,7 @@
 use protocol::RecordName;
 use protocol::record::{Generation, State};
 
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::ROTATING_CREDENTIAL;
 use crate::config::reconcile::tenants_with_strangers;
 use crate::service::claim_input::is_from_anyone;
@@ -23,7 +23,7 @@ use crate::service::context;
 
 /// Whether `generation` is held, and nothing proves that its sender also sent the lost request.
 pub(crate) fn is_sender_unproven(
-    policy: &Policy,
+    policy: &ClusterPolicy,
     name: &RecordName,
     generation: &Generation,
 ) -> bool {
@@ -31,7 +31,11 @@ pub(crate) fn is_sender_unproven(
 }
 
 /// Whether another caller than the sender of `generation` may have used its record's name before.
-pub(crate) fn is_name_shared(policy: &Policy, name: &RecordName, generation: &Generation) -> bool {
+pub(crate) fn is_name_shared(
+    policy: &ClusterPolicy,
+    name: &RecordName,
+    generation: &Generation,
+) -> bool {
     let Some(scope) = name.scope() else { return true };
 
     // Middleware stores an anonymous client's request under the application's tenant, so the record

@@ -30,7 +30,7 @@ use tokio::sync::watch;
 use super::Outlook;
 use super::endings::{AUTHOR, EndedBy, Endings};
 use super::held::{awaiting_operator, may_be_payment};
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::net::shutdown::Stop;
 use crate::service::backend::{Store, latest_metadata};
 use crate::telemetry::metrics::reconciler::{QUARANTINE_BLOCKED, QUARANTINE_DEADLINE};
@@ -48,7 +48,7 @@ const PAUSE_FACTOR: u32 = 10;
 
 const REASON: &str = "the retention has passed since the restore";
 
-type ActivePolicy = watch::Receiver<Option<Arc<Policy>>>;
+type ActivePolicy = watch::Receiver<Option<Arc<ClusterPolicy>>>;
 
 /// Runs both loops until `stop`. They are idle in a cluster that was never restored.
 pub(crate) async fn run(client: Client, policy: ActivePolicy, mut stop: Stop) {
@@ -99,7 +99,11 @@ fn set_gauges(client: &Client, remaining: &[Outlook]) {
 ///
 /// Every process that calls this updates its gauges, but only the metadata leader ends anything. If
 /// the metadata group refuses a change, the next call tries again.
-async fn end_when_due(client: &Client, policy: &Policy, epoch: u8) -> Result<(), SubmitError> {
+async fn end_when_due(
+    client: &Client,
+    policy: &ClusterPolicy,
+    epoch: u8,
+) -> Result<(), SubmitError> {
     let store = Store::from(client.clone());
     let known_until = client.unknown_since(soon()).await?;
     let remaining = Outlook::remaining(&store, policy, "", known_until);
@@ -171,7 +175,7 @@ async fn keep_freeing(client: &Client, policy: &ActivePolicy) {
 }
 
 /// Releases the held keys that an operator has accounted for, in the shards that this node leads.
-async fn free_held_keys(client: &Client, policy: &Policy) -> Result<(), SubmitError> {
+async fn free_held_keys(client: &Client, policy: &ClusterPolicy) -> Result<(), SubmitError> {
     let state = client.with_quarantine(|it, scopes| (it.clone(), scopes.to_vec()));
     let Some((quarantine, scopes)) = state.filter(|it| it.0.ended.is_some() || !it.1.is_empty())
     else {

@@ -17,8 +17,7 @@ use super::client::LookupClient;
 use super::lookup::Lookup;
 use super::targets::Target;
 use super::values::Values;
-use crate::config::Policy;
-use crate::config::naming::LookupReach;
+use crate::config::naming::{ClusterPolicy, LookupReach};
 use crate::net::offload;
 use crate::service::audit::{Ending, Entry};
 use crate::service::backend::Store;
@@ -43,7 +42,7 @@ pub(super) struct Worker<'a> {
     pub(super) backend: &'a Store,
     pub(super) client: &'a LookupClient,
     pub(super) target: &'a Target,
-    pub(super) policy: &'a Policy,
+    pub(super) policy: &'a ClusterPolicy,
 }
 
 /// What a lookup did to its record.

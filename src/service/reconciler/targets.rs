@@ -6,9 +6,9 @@ use std::sync::Arc;
 use protocol::record::Generation;
 use protocol::{Millis, RecordName};
 
-use crate::config::naming::LookupReach;
+use crate::config::naming::{ClusterPolicy, LookupReach};
 use crate::config::reconcile::{KeyKind, LookupRule, Reconcile};
-use crate::config::{OperationSettings, Policy, Route, RouteMatch};
+use crate::config::{OperationSettings, Route, RouteMatch};
 use crate::service::details::Details;
 
 /// An operation that has a `reconcile` table, with all that its lookups need from its policy.
@@ -36,7 +36,7 @@ pub(in crate::service) struct Targets {
     /// Positions in `all`, by operation name.
     positions: HashMap<String, usize>,
     /// The active policy, if there are targets.
-    pub(super) policy: Option<Arc<Policy>>,
+    pub(super) policy: Option<Arc<ClusterPolicy>>,
 }
 
 impl PartialEq for Targets {
@@ -46,13 +46,13 @@ impl PartialEq for Targets {
             Vec::from_iter(policies.map(|former| former.id))
         };
         // The policy also says which callers share their keys, and that is part of its naming.
-        let naming = |it: &Self| it.policy.as_deref().map(Policy::naming_version);
+        let naming = |it: &Self| it.policy.as_deref().map(ClusterPolicy::naming_version);
         self.all == other.all && former(self) == former(other) && naming(self) == naming(other)
     }
 }
 
 impl Target {
-    fn new(policy: &Policy, operation: &OperationSettings) -> Option<Self> {
+    fn new(policy: &ClusterPolicy, operation: &OperationSettings) -> Option<Self> {
         let settings = operation.reconcile.clone()?;
         Some(Self {
             operation: operation.name.clone(),
@@ -68,7 +68,7 @@ impl Target {
 }
 
 impl Targets {
-    pub(in crate::service) fn new(policy: &Arc<Policy>) -> Self {
+    pub(in crate::service) fn new(policy: &Arc<ClusterPolicy>) -> Self {
         // The unreadable settings may decide who the callers are, or which key is forwarded.
         if policy.disabled.all_operations() || policy.former.unreadable.is_some() {
             return Self::default();

@@ -1,6 +1,7 @@
 //! Tests how lookups are built and interpreted.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use http::{HeaderMap, HeaderValue, Method, Response};
 use protocol::reconcile::{Attribution, Finding, SearchedKey};
@@ -13,6 +14,7 @@ use super::targets::Targets;
 use super::values::Values;
 use crate::admission::BodyMemory;
 use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::net::body::decompress::Content;
 use crate::service::claim_input::{ClaimContent, HttpRequest};
 use crate::service::details::{NewDetails, Origin, UpstreamKey};
@@ -39,7 +41,7 @@ fn lookup(settings: &str, order: &str) -> Lookup {
     let attribution = Attribution { key: SearchedKey::Derived, ..Attribution::default() };
     let path = Some("/shops/a%20b/pay".into());
     let values = Values { references, path, attribution, ..Values::default() };
-    Lookup { target: Targets::new(&policy.into()).all.remove(0), values }
+    Lookup { target: Targets::new(&Arc::new(policy.into())).all.remove(0), values }
 }
 
 fn url(settings: &str, order: &str) -> Result<String, String> {
@@ -137,14 +139,14 @@ impl Stored {
         );
         let (policy, _) = Policy::parse_accepted(Path::new("policy.toml"), &text).unwrap();
         let name = RecordName::new(&self.scope, &IdempotencyKey::from_text("k", 1).unwrap());
+        let policy = Arc::new(ClusterPolicy::from(policy));
         let generation = self.generation(&policy, &name);
-        let policy = policy.into();
         let targets = Targets::new(&policy);
         let target = targets.all[targets.of_record(&name, &generation).unwrap()].clone();
         Ok(Lookup { values: Values::of(&policy, &target, &name, &generation)?, target })
     }
 
-    fn generation(&self, policy: &Policy, name: &RecordName) -> Generation {
+    fn generation(&self, policy: &ClusterPolicy, name: &RecordName) -> Generation {
         let (operation, fence) = (policy.listed().next().unwrap(), Fence::new(0, 1));
         let headers = HeaderMap::from_iter([("order".parse().unwrap(), HeaderValue::from(7))]);
         let memory = BodyMemory::new(BodyMemory::DEFAULT).for_new_work();

@@ -8,9 +8,10 @@ use protocol::record::Generation;
 use protocol::{RecordName, Scope};
 
 use super::targets::Target;
+use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::reconcile::{KeyKind, Placeholder};
-use crate::config::{Field, Policy, normalize_path};
+use crate::config::{Field, normalize_path};
 use crate::service::context::account_headers;
 use crate::service::details::{Details, client_key, is_exact};
 use crate::service::quarantine::is_name_shared;
@@ -45,7 +46,7 @@ pub(super) struct Values {
 impl Values {
     /// Fails if the target's lookup cannot search for the record's request.
     pub(super) fn of(
-        policy: &Policy,
+        policy: &ClusterPolicy,
         target: &Target,
         name: &RecordName,
         generation: &Generation,

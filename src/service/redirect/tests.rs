@@ -3,6 +3,7 @@ use std::path::Path;
 use http::{Method, Response};
 
 use super::*;
+use crate::config::Policy;
 
 const POLICY: &str = "
     [[operation]]
@@ -16,7 +17,8 @@ const POLICY: &str = "
 ";
 
 fn destination(target: &'static str, location: &str) -> Option<Destination> {
-    let policy = Arc::new(Policy::parse(Path::new("policy.toml"), POLICY).unwrap().0);
+    let policy =
+        Arc::new(ClusterPolicy::from(Policy::parse(Path::new("policy.toml"), POLICY).unwrap().0));
     let target = Uri::from_static(target);
     let route = policy.matching(&Method::POST, target.path());
     let response = Response::builder().status(307).header(LOCATION, location.as_bytes());

@@ -13,7 +13,7 @@ use futures_util::future::try_join_all;
 use protocol::{IdempotencyKey, Record, RecordName, Scope};
 
 use crate::api::admin::record_filter::ListQuery;
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::service::backend::Store;
 use crate::service::record_key::RecordKey;
 
@@ -34,7 +34,7 @@ pub(super) struct Named {
 
 pub(super) async fn find(
     backend: &Store,
-    policy: &Policy,
+    policy: &ClusterPolicy,
     query: &ListQuery,
     deadline: Instant,
 ) -> Result<Named, SubmitError> {
@@ -91,8 +91,8 @@ async fn if_stored(
 }
 
 /// Every operation that accepts `text` as its natural key reads it alike.
-fn natural_key(policy: &Policy, text: &str) -> Option<RecordKey> {
-    let operations = policy.with_former().flat_map(Policy::with_unlisted);
+fn natural_key(policy: &ClusterPolicy, text: &str) -> Option<RecordKey> {
+    let operations = policy.with_former().flat_map(|policy| policy.with_unlisted());
     operations
         .filter(|operation| !operation.keys.natural.is_empty())
         .find_map(|operation| RecordKey::given(operation, text, text.len()).ok())

@@ -19,8 +19,9 @@ use protocol::{Millis, Record, RecordName};
 use super::routing::Routing;
 use crate::api::Api;
 use crate::api::claims::Call;
+use crate::config::OperationSettings;
+use crate::config::naming::ClusterPolicy;
 use crate::config::policy::services::request_host;
-use crate::config::{OperationSettings, Policy};
 use crate::gateway::embedded::Incoming;
 use crate::problem::Problem;
 use crate::service::backend::Store;
@@ -152,7 +153,7 @@ fn host_of(authority: &str) -> Option<HeaderValue> {
     authority.host().parse().ok().filter(|host: &HeaderValue| !host.is_empty())
 }
 
-fn names_by_host(policy: &Policy) -> bool {
+fn names_by_host(policy: &ClusterPolicy) -> bool {
     policy.services.lists_hosts()
         || policy.listed().chain([policy.defaults()]).any(is_scoped_by_host)
 }

@@ -16,7 +16,7 @@ use crate::api::claims::body::base64_bytes;
 use crate::api::claims::journal::Relay;
 use crate::api::claims::outcome::{GrantResponse, serialize};
 use crate::auth::tenant::Identity;
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
 use crate::net::json::short_list;
 use crate::net::json_rpc::Call;
@@ -155,7 +155,11 @@ impl Handle {
 
     /// Accepts only records that `service` could have claimed through middleware, under this policy
     /// or a former one.
-    pub(super) fn decode(text: &str, policy: &Policy, service: &Identity) -> Result<Self, Problem> {
+    pub(super) fn decode(
+        text: &str,
+        policy: &ClusterPolicy,
+        service: &Identity,
+    ) -> Result<Self, Problem> {
         let is_own = |tenant: &str| {
             let former = || policy.former.owners(None, Some(&service.into()));
             *service.tenant == *tenant

@@ -1,6 +1,7 @@
 use std::path::Path;
 
 use super::*;
+use crate::config::Policy;
 
 const BY_PATH: &str = "service = [{ name = 'eu', path = '/eu' }]\n";
 const BY_HOST: &str = "service = [{ name = 'eu', hosts = 'eu.test' }]\n";
@@ -14,7 +15,8 @@ fn unnamed(path: &str) -> String {
 }
 
 fn warnings(before: &str, after: &str) -> Vec<Warning> {
-    let [old, new] = [before, after].map(|it| Policy::parse(Path::new(""), it).unwrap().0);
+    let [old, new] =
+        [before, after].map(|it| ClusterPolicy::from(Policy::parse(Path::new(""), it).unwrap().0));
     PolicyChange { old: &old, new: &new }.worker_warnings()
 }
 

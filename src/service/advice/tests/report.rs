@@ -4,7 +4,7 @@ use cluster::{Clock, SystemClock};
 use http::Method;
 
 use super::{LOCKED, NOW, policy, seen, site};
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::problem::Code;
 use crate::service::advice::counts::Counts;
 use crate::service::advice::ledger::Ledger;
@@ -12,7 +12,7 @@ use crate::service::advice::routes::{PERIOD, ROWS_MAX, Table};
 use crate::service::advice::sharing::{self, REPORT_BYTES_MAX};
 use crate::service::advice::site::SiteRef;
 
-fn count(table: &mut Table, policy: &Policy, path: &str, change: impl FnOnce(&mut Counts)) {
+fn count(table: &mut Table, policy: &ClusterPolicy, path: &str, change: impl FnOnce(&mut Counts)) {
     let settings = policy.matching(&Method::POST, path).settings;
     table.row(SiteRef::new(settings, None, "POST", path)).update(settings.digest, |counts| {
         counts.requests += 1;
@@ -20,7 +20,7 @@ fn count(table: &mut Table, policy: &Policy, path: &str, change: impl FnOnce(&mu
     });
 }
 
-fn count_request(table: &mut Table, policy: &Policy, path: &str, is_unprotected: bool) {
+fn count_request(table: &mut Table, policy: &ClusterPolicy, path: &str, is_unprotected: bool) {
     count(table, policy, path, |counts| counts.unprotected += u64::from(is_unprotected));
 }
 
@@ -33,7 +33,7 @@ fn shared(tables: &[&Table]) -> Ledger {
     ledger
 }
 
-fn marked(ledger: &Ledger, policy: &Policy) -> Vec<String> {
+fn marked(ledger: &Ledger, policy: &ClusterPolicy) -> Vec<String> {
     let advice = ledger.advice(policy);
     let routes = ledger.report(policy, &advice).into_iter().filter(|route| route.needs_attention);
     routes.map(|route| route.site.path.clone()).collect()
@@ -142,7 +142,7 @@ fn outage_marks_a_route_until_any_process_has_served_it() {
 fn only_a_change_of_its_own_settings_unmarks_a_route() {
     let text = "[[operation]]\nmatch = 'POST /v1/{id}'\n\
         [[operation]]\nmatch = 'POST /v1/{*rest}'\nwait = '1s'\n";
-    let refuse = |table: &mut Table, policy: &Policy| {
+    let refuse = |table: &mut Table, policy: &ClusterPolicy| {
         count(table, policy, "/v1/a/b", |counts| counts.count_refusal(Code::KeyReused));
     };
     let mut table = Table::default();

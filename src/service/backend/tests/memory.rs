@@ -16,7 +16,7 @@ use protocol::{
 use tokio::sync::{Barrier, watch};
 
 use super::{Fault, Kind, MemoryShard};
-use crate::config::Policy;
+use crate::config::naming::ClusterPolicy;
 use crate::service::backend::Store;
 use crate::service::encryption::Encryption;
 
@@ -290,7 +290,7 @@ impl MemoryBackend {
         page
     }
 
-    pub(crate) fn missing_key(&self, policy: &Policy) -> Option<String> {
+    pub(crate) fn missing_key(&self, policy: &ClusterPolicy) -> Option<String> {
         Encryption::default().mismatch(policy.encryption)
     }
 

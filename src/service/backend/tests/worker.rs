@@ -9,7 +9,7 @@ use protocol::{Command, Outcome};
 
 use super::MemoryBackend;
 use crate::auth::tenant::Identity;
-use crate::config::naming::{NamingHistory, PolicyChange, Precedents};
+use crate::config::naming::{ClusterPolicy, NamingHistory, PolicyChange, Precedents};
 use crate::config::{Mode, Policy};
 use crate::problem::Problem;
 use crate::service::claim::ClaimBuilder;
@@ -22,14 +22,14 @@ const FILE: &str = "policy.toml";
 /// A caller of one cluster, whose policy can change.
 pub(crate) struct Worker {
     pub(crate) backend: MemoryBackend,
-    pub(crate) policy: Arc<Policy>,
+    pub(crate) policy: Arc<ClusterPolicy>,
     pub(crate) identity: Identity,
     document: PolicyDocument,
     history: NamingHistory,
 }
 
-fn parse(text: &str) -> Policy {
-    let mut policy = Policy::parse(Path::new(FILE), text).unwrap().0;
+fn parse(text: &str) -> ClusterPolicy {
+    let mut policy = ClusterPolicy::from(Policy::parse(Path::new(FILE), text).unwrap().0);
     policy.precedents = Precedents::new(&policy);
     policy
 }

@@ -3,10 +3,11 @@
 use std::path::Path;
 
 use super::*;
+use crate::config::Policy;
 use crate::config::naming::{PolicyChange, Precedents};
 
 /// A policy with an operation for each "NAME PATH FORMER_NAME...".
-fn policy(lines: &str, operations: &[&str]) -> Policy {
+fn policy(lines: &str, operations: &[&str]) -> ClusterPolicy {
     let mut text = lines.to_owned();
     for operation in operations {
         let words = Vec::from_iter(operation.split(' '));
@@ -16,13 +17,13 @@ fn policy(lines: &str, operations: &[&str]) -> Policy {
              former_names = {former_names:?}\n"
         );
     }
-    Policy::parse(Path::new("policy.toml"), &text).unwrap().0
+    ClusterPolicy::from(Policy::parse(Path::new("policy.toml"), &text).unwrap().0)
 }
 
 /// The policies since a backup, and the endings under each.
 struct History {
     lines: &'static str,
-    policies: Vec<Policy>,
+    policies: Vec<ClusterPolicy>,
     scopes: Vec<EndedScope>,
 }
 
@@ -49,7 +50,7 @@ impl History {
         self
     }
 
-    fn compare(&mut self) -> &Policy {
+    fn compare(&mut self) -> &ClusterPolicy {
         let active = self.policies.last().unwrap();
         let mut precedents = Precedents::new(active);
         for (position, pair) in self.policies.windows(2).enumerate().rev() {

@@ -131,7 +131,7 @@ fn present_advice(random: &mut StdRng, policy: &Policy) -> Vec<AdviceView> {
     }
     let mut ledger = Ledger::default();
     ledger.merge(&report, true);
-    AdviceList::new(&ledger, policy).advice
+    AdviceList::new(&ledger, &policy.clone().into()).advice
 }
 
 /// All that the policy decides about a request, and apart from that its two timeouts.

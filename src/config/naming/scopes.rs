@@ -5,10 +5,11 @@ use std::collections::{BTreeSet, HashSet};
 
 use protocol::Scope;
 
-use super::reserved::{ANONYMOUS_CREDENTIAL, SESSION_PREFIX};
-use crate::config::{KeyScope, Policy, RouteMatch};
+use super::ClusterPolicy;
+use crate::config::RouteMatch;
+use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, SESSION_PREFIX};
 
-impl Policy {
+impl ClusterPolicy {
     /// This policy, and then those that it has replaced and whose records may remain.
     pub(crate) fn with_former(&self) -> impl Iterator<Item = &Self> {
         [self].into_iter().chain(self.former.policies().iter().map(|former| &*former.policy))
@@ -22,7 +23,7 @@ impl Policy {
         operation: Option<&str>,
         limit: usize,
     ) -> HashSet<Scope> {
-        let fixed = self.with_former().flat_map(Self::fixed_tenants);
+        let fixed = self.with_former().flat_map(|policy| policy.fixed_tenants());
         let all = fixed.chain(self.tenants.iter().map(|listed| &*listed.name));
         let tenants = tenant.map_or_else(|| all.take(limit).collect(), |tenant| vec![tenant]);
 
@@ -40,23 +41,6 @@ impl Policy {
             }
         }
         scopes
-    }
-
-    /// The operations with these names, or without any names all that have known scopes.
-    fn known_routes(&self, names: &BTreeSet<String>) -> Vec<RouteMatch<'_>> {
-        if !names.is_empty() {
-            return names.iter().map(|name| self.of_record(name)).collect();
-        }
-
-        let mut routes = Vec::from_iter(self.operations.iter().map(|it| self.of_listed(it)));
-        if self.unlisted.scope == KeyScope::Account {
-            routes.push(self.of_unlisted(String::new()));
-        }
-        routes.retain(|route| route.settings.scope_by.is_empty());
-
-        let services = self.services.names().into_iter().map(Some).chain([None]);
-        let in_service = |service| routes.iter().map(move |route| route.clone().within(service));
-        services.flat_map(in_service).collect()
     }
 
     fn scopes_of(&self, tenant: &str, route: &RouteMatch<'_>) -> Vec<Scope> {
