@@ -16,15 +16,15 @@ use crate::admission::BodyMemory;
 use crate::auth::admin::Admins;
 use crate::auth::tenant::Tenants;
 use crate::config::RuntimeSettings;
-use crate::config::naming::ClusterPolicy;
 use crate::config::reconcile::ReconcilerSettings;
-use crate::config::terms::{self, TermsPage};
 use crate::problem::{Code, Problem};
 use crate::service::audit::Imports;
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
 use crate::service::next::Forecast;
 use crate::service::rate_limit::RateLimits;
 use crate::service::traffic::Traffic;
+use crate::terms::{self, TermsPage};
 
 mod admin;
 mod claims;

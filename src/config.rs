@@ -68,8 +68,6 @@ mod certificates;
 pub(crate) mod encryption;
 pub(crate) mod jwks;
 pub(crate) mod keyring;
-pub(crate) mod naming;
-pub(crate) mod openapi;
 pub(crate) mod operation;
 pub(crate) mod policy;
 pub(crate) mod process;
@@ -78,7 +76,6 @@ mod route;
 mod route_match;
 mod schema;
 pub(crate) mod syntax;
-pub mod terms;
 #[cfg(test)]
 mod tests;
 
@@ -194,14 +191,14 @@ pub struct Policy {
     pub(crate) admins: Vec<AdminSettings>,
     pub(crate) sso: Option<SsoSettings>,
     /// Home names by tenant.
-    at_home: HashMap<String, String>,
+    pub(crate) at_home: HashMap<String, String>,
     /// The operations, most specific route first.
-    operations: Vec<Arc<OperationSettings>>,
+    pub(crate) operations: Vec<Arc<OperationSettings>>,
     pub(crate) routes: policy::routes::Routes,
     /// Indexes into `operations`, by name.
-    by_name: HashMap<String, usize>,
+    pub(crate) by_name: HashMap<String, usize>,
     /// Likewise, by the entries of `former_names`.
-    by_former_name: HashMap<String, usize>,
+    pub(crate) by_former_name: HashMap<String, usize>,
     /// The settings for unlisted routes.
     unlisted: Arc<OperationSettings>,
     /// The headers that name the tenant or caller to the upstream. Clients cannot set them.

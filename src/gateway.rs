@@ -57,19 +57,19 @@ use upstream::Upstream;
 pub(crate) use upstream::Upstreams;
 
 use crate::admission::{BodyMemory, ExecutionSlots, Rivals};
+use crate::advice::Advisor;
 use crate::auth::tenant::{AuthUpstream, Tenants};
-use crate::config::naming::ClusterPolicy;
-use crate::config::terms::TermsPage;
 use crate::config::{GatewaySettings, RouteMatch};
 use crate::net::listener::{Client, HeaderProbe};
 use crate::problem::{Audience, Problem};
-use crate::service::advice::Advisor;
 use crate::service::backend::Store;
 use crate::service::latency::{LatencyLimit, LatencyTrackers};
+use crate::service::naming::ClusterPolicy;
 use crate::service::next::Forecast;
 use crate::service::policy::retry::Handled;
 use crate::service::rate_limit::RateLimits;
 use crate::service::traffic::Traffic;
+use crate::terms::TermsPage;
 
 /// Warns when execution latency approaches `max_execution`, beyond which outcomes become unknown.
 const EXECUTIONS: LatencyLimit = LatencyLimit {

@@ -6,20 +6,23 @@
 //! for services that run the work themselves.
 //!
 //! Modules are layered, and each imports only from those before it: `telemetry`, `problem`,
-//! `admission`, `net`, `protocols`, [`config`], `auth`, `service`, then `gateway` and
-//! `api`, `server`, [`cli`].
+//! `admission`, `net`, `protocols`, [`config`], then [`terms`] and `openapi`, `auth`, `service`,
+//! `advice`, `gateway`, `api`, `server`, [`cli`].
 
 #![forbid(unsafe_code)]
 
 mod admission;
+mod advice;
 mod api;
 mod auth;
 pub mod cli;
 pub mod config;
 mod gateway;
 mod net;
+mod openapi;
 mod problem;
 mod protocols;
 mod server;
 mod service;
 mod telemetry;
+pub mod terms;

@@ -1,7 +1,6 @@
 //! Logic shared by the gateway and the claims API: building and submitting claims, replays, rate
 //! limits and policy reloads.
 
-pub(crate) mod advice;
 pub(crate) mod audit;
 pub(crate) mod backend;
 pub(crate) mod blocked_key;
@@ -25,6 +24,7 @@ pub(crate) mod record_key;
 pub(crate) mod redirect;
 pub(crate) mod replay;
 pub(crate) mod request_log;
+pub(crate) mod site;
 pub(crate) mod stats;
 pub(crate) mod sub_account;
 pub(crate) mod submit;

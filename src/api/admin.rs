@@ -24,14 +24,13 @@ use super::claims::{BODY_MAX, SUBMIT_TIMEOUT};
 use super::record_view::unnamed_operation;
 use crate::auth::admin::Principal;
 use crate::auth::tenant::Identity;
-use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{KEY_MAX, Mode, Role, RouteMatch};
 use crate::net::body::buffer;
 use crate::problem::Problem;
 use crate::service::audit::check_reason;
 use crate::service::backend::Store;
-use crate::service::naming::{self, Caller, Located, Search, Subject};
+use crate::service::naming::{self, Caller, ClusterPolicy, Located, Search, Subject};
 use crate::service::sub_account;
 
 mod accept_database;

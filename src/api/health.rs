@@ -9,8 +9,8 @@ use http::{StatusCode, Uri};
 use serde_json::json;
 
 use super::{Api, json};
-use crate::config::naming::ClusterPolicy;
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
 
 /// The unauthenticated liveness endpoint.
 pub(crate) const PATH: &str = "/healthz";

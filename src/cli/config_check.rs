@@ -8,12 +8,12 @@ use serde_json::json;
 
 use super::CliError;
 use crate::auth::published;
-use crate::config::openapi::{self, Api};
 use crate::config::reconcile::ReconcilerSettings;
 use crate::config::syntax::limits::read_file;
 use crate::config::{
     ClusterSettings, ConfigError, Diagnostic, Kind, Policy, Process, Rotation, Severity,
 };
+use crate::openapi::{self, Api};
 use crate::service::encryption::NO_REQUEST_KEY;
 use crate::service::policy;
 use crate::telemetry::text::printable;

@@ -30,6 +30,7 @@ use self::sample_api::SampleApi;
 use super::banner::{self, Banner};
 use super::listen::parse_socket_addr;
 use super::{CliError, InitialPolicy, LogArgs, bind, folder, read_policy};
+use crate::advice::ledger;
 use crate::config::process::edge::EdgeSettings;
 use crate::config::process::upstream::UpstreamSettings;
 use crate::config::{FINISH_WITHIN, GatewaySettings, Policy, RuntimeSettings, parse_upstream};
@@ -41,7 +42,6 @@ use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
     HostedGateway, HostedNode, NodePlan, ProcessContext, http_runtime, start_nodes, stop_nodes,
 };
-use crate::service::advice::ledger;
 use crate::service::backend::{Store, latest_metadata};
 use crate::service::policy::{self, ApplyError, PolicyUpdate};
 use crate::telemetry::{self, LogFormat};

@@ -15,9 +15,9 @@ use http::{HeaderName, HeaderValue, Method, Request, Uri};
 use protocol::policy::ResponseSource;
 
 use super::{CliError, print_warnings, read_text};
-use crate::config::naming::ClusterPolicy;
 use crate::config::{ConfigError, Policy};
 use crate::gateway::dry_run::BODY_BYTES_MAX;
+use crate::service::naming::ClusterPolicy;
 use crate::service::policy::refuse_empty;
 
 #[derive(Debug, Args)]

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::{CliError, print_warnings};
-use crate::config::terms::{Limits, PublishedTerms};
 use crate::config::{Kind, Policy, Process};
+use crate::terms::{Limits, PublishedTerms};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \

@@ -7,7 +7,7 @@ pub(super) mod cors;
 pub(super) mod homes;
 mod known_routes;
 pub(crate) mod lookalikes;
-pub(super) mod lookup;
+pub(crate) mod lookup;
 mod no_callers;
 pub(crate) mod reserved;
 pub(crate) mod route_lists;

@@ -163,7 +163,7 @@ impl Route {
     }
 
     /// Whether some request matches both routes.
-    pub(super) fn overlaps(&self, other: &Self) -> bool {
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
         let length = self.segments.len().max(other.segments.len());
         let both = self.compared_with(length).zip(other.compared_with(length));
         self.method == other.method
@@ -191,7 +191,7 @@ impl Route {
     }
 
     /// Whether both match the same requests.
-    pub(super) fn ambiguous_with(&self, other: &Self) -> bool {
+    pub(crate) fn ambiguous_with(&self, other: &Self) -> bool {
         (&self.method, &self.segments, self.rest) == (&other.method, &other.segments, other.rest)
     }
 

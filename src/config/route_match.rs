@@ -38,7 +38,7 @@ pub struct RouteMatch<'a> {
     /// Whether the path matches no route as it stands, and is only another spelling of this one.
     pub(crate) is_respelled: bool,
     pub(crate) lookalikes: Lookalikes<'a>,
-    pub(super) auth: &'a AuthSettings,
+    pub(crate) auth: &'a AuthSettings,
     /// The service, which is also the prefix of `name`.
     pub(crate) service: Option<&'a str>,
 }

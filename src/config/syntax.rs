@@ -1,6 +1,6 @@
 //! Reads TOML files, tables and values, and reports errors with their positions.
 
-pub(super) mod diagnostic;
+pub(crate) mod diagnostic;
 pub(super) mod duration;
 pub(super) mod file;
 pub(crate) mod limits;

@@ -10,8 +10,8 @@ use http_body_util::{BodyExt, Limited};
 
 use super::upstream::{Reply, SendError, Upstream, Upstreams};
 use crate::auth::tenant::AuthUpstream;
-use crate::config::naming::ClusterPolicy;
 use crate::net::header_case::HeaderCase;
+use crate::service::naming::ClusterPolicy;
 
 pub(super) struct ApiReplicas {
     pub(super) policy: Arc<ClusterPolicy>,

@@ -19,14 +19,14 @@ use self::body::FieldKey;
 pub(super) use self::body::{BodyFacts, Buffered};
 use super::prefix;
 use super::request::{refuse_hidden, reject_duplicate_content_type};
-use crate::config::naming::ClusterPolicy;
+use crate::advice::headers::misspelled_key;
+use crate::advice::{Advisor, Symptom};
 use crate::config::{JournalDeclaration, OperationSettings, RouteMatch};
 use crate::net::listener::validate;
 use crate::problem::Problem;
 use crate::protocols::{Extent, Message, Role};
-use crate::service::advice::headers::misspelled_key;
-use crate::service::advice::{Advisor, Symptom};
 use crate::service::field_key::UnreadKey;
+use crate::service::naming::ClusterPolicy;
 use crate::service::naming::key::header_key;
 use crate::service::traffic::OperationTraffic;
 

@@ -9,11 +9,10 @@ use super::decision::{Buffered, Decision, EntryPoint, Facts, Pass, Routed, decid
 use crate::admission::{BodyMemory, Reservation};
 use crate::auth::tenant::Identity;
 use crate::config::RouteMatch;
-use crate::config::naming::ClusterPolicy;
 use crate::net::body::decompress::Content;
 use crate::problem::Problem;
 use crate::service::claim_input::HttpRequest;
-use crate::service::naming::NamedRecord;
+use crate::service::naming::{ClusterPolicy, NamedRecord};
 
 /// The largest body that a gateway can be configured to accept.
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;

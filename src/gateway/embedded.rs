@@ -31,8 +31,8 @@ use super::request::key_receipt;
 use super::response::render;
 use super::store_policy::StorePolicy;
 use crate::admission::BodyMemory;
+use crate::advice::Advisor;
 use crate::auth::tenant::Identity;
-use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::{CallerKind, Mode, OperationSettings, RouteMatch};
 use crate::net::body::decompress::Content;
@@ -40,14 +40,15 @@ use crate::net::json_rpc::Call;
 use crate::net::offload;
 use crate::problem::{Code, Problem, ServeAgain};
 use crate::protocols::{Extent, Protocol, RequestShape};
-use crate::service::advice::Advisor;
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
 use crate::service::context::Context;
 use crate::service::details::Origin;
 use crate::service::journal::{self, Proof, ResumingOperation};
-use crate::service::naming::{Caller, Framework, Located, Search, Subject, former_input};
+use crate::service::naming::{
+    Caller, ClusterPolicy, Framework, Located, Search, Subject, former_input,
+};
 use crate::service::redirect::RedirectSource;
 use crate::service::traffic::{OperationTraffic, Traffic};
 

@@ -46,8 +46,8 @@ mod tls;
 
 use std::path::Path;
 
-use crate::config::naming::ClusterPolicy;
 use crate::config::{OperationSettings, Policy};
+use crate::service::naming::ClusterPolicy;
 
 /// The API key of the tenant `acme`, and its SHA-256.
 const API_KEY: &str = "acme-key";

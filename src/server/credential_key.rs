@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::config::naming::ClusterPolicy;
 use crate::net::shutdown::Stop;
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

@@ -18,9 +18,9 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::api::record_view::time;
-use crate::config::naming::ClusterPolicy;
 use crate::config::process::webhook::WebhookSettings;
 use crate::net::outbound::Outbound;
+use crate::service::naming::ClusterPolicy;
 use crate::service::next::Forecast;
 use crate::telemetry::metrics::process::WEBHOOKS;
 

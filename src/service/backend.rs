@@ -19,7 +19,7 @@ use protocol::naming::Qualifier;
 use protocol::{Claim, Command, CommandOutput, Record, RecordName};
 
 use super::encryption::Encryption;
-use crate::config::naming::ClusterPolicy;
+use crate::service::naming::ClusterPolicy;
 
 /// Reads [`Store::boot`].
 pub(crate) type BootClock = Arc<dyn Fn() -> Duration + Send + Sync>;

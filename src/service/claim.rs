@@ -18,8 +18,8 @@ use super::journal::Proof;
 use super::naming::{ForwardedKey, NamedRecord};
 use crate::auth::tenant::{Identity, has_long_token, requires_match, shares_with_unverified};
 use crate::config::RouteMatch;
-use crate::config::naming::ClusterPolicy;
 use crate::problem::{Code, Problem};
+use crate::service::naming::ClusterPolicy;
 
 /// A claim that is ready to submit.
 pub(crate) struct PreparedClaim {

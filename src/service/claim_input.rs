@@ -26,10 +26,10 @@ use crate::net::offload;
 use crate::problem::{Code, OTHER_CREDENTIAL, Problem};
 use crate::protocols::effect::router;
 use crate::protocols::{FieldSource, ParsedBody, Protocol, RequestShape};
-use crate::service::advice::Site;
 use crate::service::context::Context;
 use crate::service::details::Comparison;
 use crate::service::naming::{Framework, Spelling};
+use crate::service::site::Site;
 use crate::service::sub_account;
 use crate::telemetry::log_limit::LogLimit;
 

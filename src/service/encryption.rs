@@ -30,8 +30,8 @@ pub(crate) use self::envelope::{put_field, take_field};
 pub(crate) use self::key_check::KeyCheck;
 use crate::config::encryption::{EncryptionPolicy, EncryptionSettings};
 use crate::config::keyring::{KeyId, Keyring};
-use crate::config::naming::ClusterPolicy;
 use crate::net::file_watch::{Files, Watched};
+use crate::service::naming::ClusterPolicy;
 use crate::telemetry::metrics::api::DECRYPTION_FAILURES;
 
 /// Why a process cannot store requests.

@@ -14,9 +14,9 @@ use protocol::{Command, Millis, RecordName, Timestamp};
 pub(crate) use self::operation::ResumingOperation;
 use super::backend::Store;
 use super::quarantine;
-use crate::config::naming::ClusterPolicy;
 use crate::config::{JournalDeclaration, OperationSettings, RouteMatch};
 use crate::problem::{Code, Problem};
+use crate::service::naming::ClusterPolicy;
 use crate::telemetry::metrics::api::{JOURNAL_RESPONSES, KEPT_REJECTIONS, RESENDS};
 use crate::telemetry::metrics::gateway::{BACKGROUND_ATTEMPTS, STORED_AGE, STORED_REQUESTS};
 

@@ -1,9 +1,9 @@
 //! Finds a request's record, for every entry point.
 //!
-//! A request has one current name, and a name under each [former naming](crate::config::naming).
-//! If one of those still has a record, that record decides the request. Otherwise it never will,
-//! and the current name is used. Each name is also looked up in the draining shard sets of its
-//! home. `protocol/src/naming.rs` has the rules.
+//! A request has one current name, and a name under each [former
+//! naming](crate::service::naming::schemes). If one of those still has a record, that record
+//! decides the request. Otherwise it never will, and the current name is used. Each name is also
+//! looked up in the draining shard sets of its home. `protocol/src/naming.rs` has the rules.
 
 mod call;
 mod caller;
@@ -14,6 +14,7 @@ mod import;
 pub(crate) mod key;
 mod readings;
 mod record;
+pub(crate) mod schemes;
 mod search;
 mod spelling;
 #[cfg(test)]
@@ -29,10 +30,10 @@ use candidates::FormerKeys;
 pub(crate) use framework::{Framework, Spellings};
 pub(crate) use record::{ForwardedKey, NamedRecord, Subject};
 use record::{Identified, RequestKey};
+pub(crate) use schemes::ClusterPolicy;
 pub(crate) use spelling::Spelling;
 pub(crate) use unprotected::{FormerInput, former_input, has_former_key};
 
-use crate::config::naming::ClusterPolicy;
 use crate::config::{Mode, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};

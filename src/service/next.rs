@@ -14,8 +14,8 @@ use super::backend::Store;
 use super::journal::ResumingOperation;
 use super::quarantine;
 use super::reconciler::Targets;
-use crate::config::naming::ClusterPolicy;
 use crate::config::{OperationSettings, RouteMatch};
+use crate::service::naming::ClusterPolicy;
 
 /// Says who acts next on any record, under one policy.
 pub(crate) struct Forecast {

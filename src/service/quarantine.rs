@@ -48,7 +48,7 @@ pub(crate) use self::outlook::{Decider, Outlook, Times};
 pub(crate) use self::sender::{is_name_shared, is_sender_unproven};
 use super::backend::Store;
 use crate::config::RouteMatch;
-use crate::config::naming::ClusterPolicy;
+use crate::service::naming::ClusterPolicy;
 
 /// A request waits for the lookup of its key if that is due within this time.
 const LOOKUP_SOON: Millis = Millis::from_secs(1);

@@ -34,10 +34,10 @@ use self::queue::Candidates;
 pub(super) use self::targets::Targets;
 use super::backend::Store;
 use crate::config::encryption::EncryptionPolicy;
-use crate::config::naming::ClusterPolicy;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::net::shutdown::Stop;
 use crate::problem::{Code, Problem};
+use crate::service::naming::ClusterPolicy;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const SCAN_PAGE: usize = 100;

@@ -20,9 +20,9 @@ use protocol::response::{StoredHeader, StoredResponse};
 use sha2::{Digest, Sha256};
 use url::Url;
 
-use crate::config::naming::ClusterPolicy;
 use crate::config::{OperationSettings, RouteMatch, spelling};
 use crate::protocols::Protocol;
+use crate::service::naming::ClusterPolicy;
 
 /// The stored header that holds a [`Mark`]. No client gets it.
 pub(crate) const MARK: &str = "idempotency-redirect";

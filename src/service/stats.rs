@@ -14,7 +14,6 @@ use cluster::stats::{INTERVAL, Report, Values};
 use metrics_exporter_prometheus::PrometheusHandle;
 use protocol::Timestamp;
 
-use super::advice::ledger::Ledger;
 use super::details;
 use crate::telemetry::metrics::{api, gateway, process};
 
@@ -64,12 +63,14 @@ const INTERVALS_PER_MINUTE: usize = (60_000 / INTERVAL.get()) as usize;
 
 /// Starts reporting on the current runtime. Later calls do nothing, because the nodes of one
 /// process share a metrics recorder.
-pub(crate) fn start(client: &Client, metrics: &PrometheusHandle) {
+///
+/// `advice` returns the counts that advice on the policy is drawn from.
+pub(crate) fn start(client: &Client, metrics: &PrometheusHandle, advice: fn() -> Values) {
     static STARTED: Once = Once::new();
-    STARTED.call_once(|| drop(tokio::spawn(report(client.clone(), metrics.clone()))));
+    STARTED.call_once(|| drop(tokio::spawn(report(client.clone(), metrics.clone(), advice))));
 }
 
-async fn report(client: Client, metrics: PrometheusHandle) {
+async fn report(client: Client, metrics: PrometheusHandle, advice: fn() -> Values) {
     let name = process_name(&client);
     let mut recent = RecentReadings::default();
     let mut reminder = certificates::Reminder::default();
@@ -84,7 +85,7 @@ async fn report(client: Client, metrics: PrometheusHandle) {
         let mut report = Report::new(process_id(), name.clone(), at);
         (report.series, report.operations) = recent.add(reading);
         let own = report.operations.entry(PROCESS.to_owned()).or_default();
-        own.extend(Ledger::local().to_values());
+        own.extend(advice());
         own.extend(check_failures::to_values());
         resources::update(own);
         let expiring = certificates::expiring(at);

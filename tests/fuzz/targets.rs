@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use cluster::testing::formats::formats;
-use oncegate::config::terms::PublishedTerms;
 use oncegate::config::{Policy, Severity};
+use oncegate::terms::PublishedTerms;
 use protocol::fingerprint::{FingerprintInput, OutlineKey, Place, RequestParts, Rules};
 use protocol::key::is_quoted;
 use protocol::{Fingerprint, IdempotencyKey, RecordName, RequestDigest};

@@ -9,15 +9,16 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::stats::is_current;
+use crate::advice::counts::Counts;
+use crate::advice::ledger::{Advice, Ledger, RouteReport};
+use crate::advice::{Entry, Finding};
 use crate::api::claims::outcome::rendered;
 use crate::api::record_view::time;
 use crate::api::{Api, extract};
-use crate::config::naming::ClusterPolicy;
 use crate::config::{Mode, Role};
 use crate::problem::Problem;
-use crate::service::advice::counts::Counts;
-use crate::service::advice::ledger::{Advice, Ledger, RouteReport};
-use crate::service::advice::{Entry, Finding, Site};
+use crate::service::naming::ClusterPolicy;
+use crate::service::site::Site;
 use crate::service::stats::{PROCESS, process_id};
 
 #[derive(Deserialize, IntoParams)]

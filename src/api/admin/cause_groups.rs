@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::records::Item;
-use crate::config::naming::ClusterPolicy;
-use crate::service::advice::Site;
+use crate::service::naming::ClusterPolicy;
+use crate::service::site::Site;
 
 /// Strangers can invent unlisted routes.
 const GROUPS_MAX: usize = 100;

@@ -28,7 +28,6 @@ use crate::auth::tenant::{
     Identity, has_no_gateway_callers, may_belong, may_prove, requires_match, separates_callers,
     shares_records, shares_with_unverified,
 };
-use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{CallerKind, Isolate, Role, RouteMatch, parse_time};
 use crate::problem::{Code, Executed, Problem};
@@ -37,7 +36,7 @@ use crate::service::backend::Store;
 use crate::service::claim::require_keys;
 use crate::service::claim_input::{ClaimContent, ClaimInput};
 use crate::service::context::Collector;
-use crate::service::naming::{Located, Subject};
+use crate::service::naming::{ClusterPolicy, Located, Subject};
 use crate::service::policy::retry::{BufferedRequest, Handled};
 use crate::service::submit;
 

@@ -10,8 +10,9 @@ use utoipa::ToSchema;
 
 use crate::api::Api;
 use crate::api::claims::outcome::rendered;
-use crate::config::{Mode, OperationSettings, Protect, Role, terms};
+use crate::config::{Mode, OperationSettings, Protect, Role};
 use crate::problem::Problem;
+use crate::terms;
 
 #[derive(Serialize, ToSchema)]
 struct OperationList {

@@ -23,9 +23,9 @@ use crate::api::claims::outcome::rendered;
 use crate::api::extract;
 use crate::api::record_view::time;
 use crate::config::Role;
-use crate::config::naming::ClusterPolicy;
 use crate::problem::{Code, Executed, Problem};
 use crate::service::backend::{Store, latest_metadata, metadata_at_least};
+use crate::service::naming::ClusterPolicy;
 use crate::service::quarantine::{Decider, HeldPayments, Outlook, is_closed, restored_at};
 
 const NAME_BYTES_MAX: usize = 1024;

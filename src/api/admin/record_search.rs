@@ -21,11 +21,11 @@ use protocol::{IdempotencyKey, Record, RecordName, Scope, Timestamp};
 use self::cursor::{Cursor, EARLY_MAX, Stage};
 use super::record_filter::{LIST_MAX, ListQuery};
 use crate::api::claims::SUBMIT_TIMEOUT;
-use crate::config::naming::ClusterPolicy;
 use crate::problem::{Code, Problem, instance};
 use crate::service::backend::Store;
 use crate::service::details::{Details, Kind};
 use crate::service::journal::wire;
+use crate::service::naming::ClusterPolicy;
 use crate::service::next::is_listed_as_retried;
 
 /// How long one call searches before it returns a partial page: with records to show, and without.

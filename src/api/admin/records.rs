@@ -33,10 +33,10 @@ use crate::api::extract;
 use crate::api::record_view::{RecordView, time, unnamed_operation, view};
 use crate::auth::admin::Principal;
 use crate::config::Role;
-use crate::config::naming::ClusterPolicy;
 use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
 use crate::service::details::Details;
+use crate::service::naming::ClusterPolicy;
 
 /// How long one call searches for matching records before it returns a partial page.
 const SEARCH_TIME: Duration = Duration::from_secs(2);

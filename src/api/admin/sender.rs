@@ -7,9 +7,9 @@ use protocol::response::{StoredBody, StoredResponse};
 use protocol::{Record, RecordName};
 
 use super::Call;
-use crate::config::naming::ClusterPolicy;
 use crate::problem::Problem;
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
 use crate::service::quarantine::is_sender_unproven;
 
 /// The advice on such a record, once it waits for an operator.

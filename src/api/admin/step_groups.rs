@@ -18,8 +18,8 @@ use crate::api::claims::outcome::rendered;
 use crate::api::record_view::time;
 use crate::api::{Api, extract};
 use crate::config::Role;
-use crate::config::naming::ClusterPolicy;
 use crate::problem::Problem;
+use crate::service::naming::ClusterPolicy;
 
 /// Applications may put IDs into the names of steps and errors.
 const GROUPS_MAX: usize = 100;

@@ -19,16 +19,15 @@ use super::body::{CompleteBody, GrantBody, RenewBody, ResponseBody, ReviseBody, 
 use super::claim::{lease, remaining_lease};
 use super::outcome::{RenewResponse, ReviseResponse, StateResponse};
 use super::{Call, journal, locate, outcome, response};
+use crate::advice::JobCounter;
 use crate::api::Api;
 use crate::api::extract;
-use crate::config::naming::ClusterPolicy;
 use crate::config::{OperationSettings, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
-use crate::service::advice::JobCounter;
 use crate::service::backend::Store;
 use crate::service::journal::{ResumingOperation, reported, wire};
-use crate::service::naming::{self, Located};
+use crate::service::naming::{self, ClusterPolicy, Located};
 use crate::service::submit;
 
 /// `POST /v1/claims/renew`: extends the lease.

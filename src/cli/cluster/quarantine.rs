@@ -11,7 +11,7 @@ use crate::api::responses::{EndQuarantineResponse, HeldKeysView, OutlookView};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::response::decode;
-use crate::config::naming::ClusterPolicy;
+use crate::service::naming::ClusterPolicy;
 use crate::service::policy::since_backup::EarlierPolicies;
 use crate::service::quarantine::{Decider, Outlook, Times};
 use crate::telemetry::text::printable;

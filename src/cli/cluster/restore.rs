@@ -19,11 +19,11 @@ use crate::cli::toml_text::escapable;
 use crate::cli::{CliError, by_secret, folder, print_warnings, progress, read_text};
 use crate::config::keyring::FROM_VARIABLE;
 use crate::config::keyring::Keyring;
-use crate::config::naming::ClusterPolicy;
 use crate::config::{ConfigError, Diagnostic, Policy, Process, RuntimeSettings};
 use crate::service::audit::{Ending, Entry};
 use crate::service::backend::Store;
 use crate::service::encryption::KeyCheck;
+use crate::service::naming::ClusterPolicy;
 use crate::service::policy::{
     self, PolicyCheck, PolicyChoice, Regions, RestoreError, RestorePolicy,
 };

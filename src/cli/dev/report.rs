@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::advice::ledger::Ledger;
 use crate::api::responses::AdviceList;
 use crate::cli::policy::advice::text::{self, Block};
 use crate::server::runtime::LoadedPolicy;
-use crate::service::advice::ledger::Ledger;
 
 /// The report waits for a pause of this length, so that a burst of requests is printed once.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -15,7 +15,6 @@ use super::{NodePorts, all_ready, apply_changed, context, failed_to, gateway_set
 use crate::cli::{CliError, InitialPolicy, bind, folder};
 use crate::config::Policy;
 use crate::config::keyring::Keyring;
-use crate::config::naming::ClusterPolicy;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::gateway::dry_run::BODY_BYTES_MAX;
 use crate::net::shutdown::{self, Stopper};
@@ -25,6 +24,7 @@ use crate::server::runtime::{
     HostedGateway, HostedNode, ProcessContext, http_runtime, start_nodes, stop_nodes,
 };
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
 use crate::telemetry;
 
 /// Dropping it stops the node and deletes its data.

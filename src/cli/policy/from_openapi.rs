@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::cli::{CliError, print_warnings};
-use crate::config::openapi::Api;
 use crate::config::{ConfigError, Diagnostic, Severity};
+use crate::openapi::Api;
 
 #[derive(Debug, Args)]
 pub(super) struct FromOpenapiArgs {

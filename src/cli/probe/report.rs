@@ -6,9 +6,10 @@ use serde_json::{Map, Value, json};
 
 use super::requests::Observations;
 use super::verdicts::{Concurrent, Mismatch, Retry, summary};
-use crate::config::{Field, terms};
+use crate::config::Field;
 use crate::service::replay::EXPIRES;
 use crate::telemetry::text::printable;
+use crate::terms;
 
 /// One result, with a machine-readable value and an explanation.
 struct Term {

@@ -11,9 +11,10 @@ use tokio::time::timeout;
 use super::verdicts::{Concurrent, Mismatch, Retry, concurrent, is_echoed, mismatch, retry};
 use crate::cli::bench::fresh_key;
 use crate::cli::key_field;
-use crate::config::{Field, terms};
+use crate::config::Field;
 use crate::net::client::Client;
 use crate::net::tls::ClientTls;
+use crate::terms;
 
 /// A buffered response.
 pub(super) type ProbeResponse = Response<Bytes>;

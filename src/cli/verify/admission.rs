@@ -5,8 +5,8 @@ use super::report::{Line, Report, Verdict};
 use super::rig::Rig;
 use super::trace::{Attempt, Declaration, Scenario, problem};
 use super::variant::Variant;
+use crate::advice::probed;
 use crate::cli::CliError;
-use crate::service::advice::probed;
 use crate::telemetry::metrics::gateway::AUTH_COOKIES;
 
 /// What becomes of a caller's request with a new key.

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value};
 
+use crate::advice::headers::mentions;
 use crate::net::event_stream::events;
-use crate::service::advice::headers::mentions;
 
 /// Reads JSON or a form. Anything else becomes one string.
 pub(super) fn parse(body: &[u8]) -> Value {

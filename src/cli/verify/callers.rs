@@ -9,9 +9,9 @@ use super::scenarios::Session;
 use super::trace::{Scenario, Trace};
 use super::variant::Variant;
 use super::{Header, advice, gaps};
+use crate::advice::{Entry, headers, probed};
 use crate::auth::tenant::may_hold_credential;
 use crate::cli::CliError;
-use crate::service::advice::{Entry, headers, probed};
 
 impl Session<'_> {
     pub(super) async fn check_callers(&mut self) -> Result<(), CliError> {

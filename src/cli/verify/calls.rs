@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::advice;
 use super::body;
 use super::pattern::PathPattern;
-use crate::service::advice::headers::mentions;
+use crate::advice::headers::mentions;
 
 /// Parts of the names of the headers and fields in which providers take a key.
 const KEY_NAMES: [&str; 3] = ["idempoten", "paypal-request-id", "repeatability-request-id"];

@@ -7,13 +7,13 @@ use super::rig::Rig;
 use super::scenarios::Session;
 use super::trace::{Scenario, Trace};
 use super::{advice, body};
+use crate::advice::ledger::{Advice, Ledger};
+use crate::advice::{Advisor, Entry, Symptom, is_json_rpc, probed};
 use crate::cli::CliError;
 use crate::cli::dev::REQUEST_BODY_MAX;
 use crate::net::json_rpc::with_members;
 use crate::net::raw_json;
 use crate::protocols::Protocol;
-use crate::service::advice::ledger::{Advice, Ledger};
-use crate::service::advice::{Advisor, Entry, Symptom, is_json_rpc, probed};
 
 impl Rig<'_> {
     /// Adds the gateway's advice for the `wanted` symptoms, unless the report has it already.

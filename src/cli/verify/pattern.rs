@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::service::advice::headers::mentions;
+use crate::advice::headers::mentions;
 
 /// The words that a report may show. No rule about its letters can tell a secret from a name.
 const WORDS: &str = "\

@@ -12,8 +12,8 @@ use super::rig::{Rig, Run};
 use super::scenarios::Session;
 use super::trace::{Attempt, Marker};
 use super::{advice, causes, counts, failed, gaps, relay};
+use crate::advice::headers::mentions;
 use crate::cli::CliError;
-use crate::service::advice::headers::mentions;
 
 /// Every library leaves this prefix alone, as code without one would leave the real prefix.
 const IGNORED_PREFIX: &str = "/.oncegate/journal/v1/ignored/attempt/of";

@@ -16,8 +16,8 @@ use super::report::{Line, Verdict};
 use super::rig::Rig;
 use super::scenarios::Session;
 use super::{counts, gaps, processes};
+use crate::advice::probed;
 use crate::cli::CliError;
-use crate::service::advice::probed;
 
 /// How long a proxy gets to pass a request on, beyond the time that the request usually takes.
 const FORWARDING_WAIT: Duration = Duration::from_secs(1);

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use super::VerifyArgs;
 use super::counts::{self, Amount};
 use super::gaps::{self, Gap};
+use crate::advice::Entry;
 use crate::cli::CliError;
 use crate::cli::output::wrap;
-use crate::service::advice::Entry;
 use crate::telemetry::text::printable;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

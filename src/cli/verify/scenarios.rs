@@ -9,8 +9,8 @@ use super::rig::Rig;
 use super::trace::{Attempt, Declaration, Scenario, Trace};
 use super::verdict::Baseline;
 use super::{advice, clean, fit, gaps};
+use crate::advice::Symptom;
 use crate::cli::CliError;
-use crate::service::advice::Symptom;
 
 pub(super) struct Session<'a> {
     pub(super) rig: Rig<'a>,

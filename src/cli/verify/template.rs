@@ -9,16 +9,17 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
 
 use super::server::Server;
 use super::{VerifyArgs, failed, shell};
+use crate::advice::{Subject, ignored_key};
 use crate::cli::policy::explain::report;
 use crate::cli::request_args::parse_header;
 use crate::cli::{CliError, key_field};
-use crate::config::naming::ClusterPolicy;
 use crate::config::{Field, OperationSettings, Source};
 use crate::gateway::dry_run::{DryRun, Verdict};
 use crate::net::rpc::RpcProtocol;
 use crate::problem::Code;
-use crate::service::advice::{Site, Subject, ignored_key};
+use crate::service::naming::ClusterPolicy;
 use crate::service::naming::key::brings_key;
+use crate::service::site::Site;
 
 pub(super) struct Template<'a> {
     pub(super) settings: Arc<OperationSettings>,

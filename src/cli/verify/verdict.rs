@@ -14,8 +14,8 @@ use super::pattern::PathPattern;
 use super::report::{Line, Verdict};
 use super::trace::{Attempt, Marker, Point, Scenario, Step, Trace};
 use super::{advice, body, gaps};
+use crate::advice::Entry;
 use crate::config::OperationSettings;
-use crate::service::advice::Entry;
 
 /// What a request does without a fault.
 pub(super) struct Baseline {

@@ -124,7 +124,7 @@ impl Policy {
     }
 
     /// The operation that has `name` as its name or as a former one.
-    pub(in crate::config) fn listed_as(&self, name: &str) -> Option<&Arc<OperationSettings>> {
+    pub(crate) fn listed_as(&self, name: &str) -> Option<&Arc<OperationSettings>> {
         let index = self.by_name.get(name).or_else(|| self.renamed_from(name));
         let index = index.or_else(|| self.by_name.get(self.services.split(name).1))?;
         Some(&self.operations[*index])
@@ -153,7 +153,7 @@ impl Policy {
     }
 
     /// All names of the operation that `name` denotes, if it has former ones.
-    pub(in crate::config) fn names_of(&self, name: &str) -> BTreeSet<String> {
+    pub(crate) fn names_of(&self, name: &str) -> BTreeSet<String> {
         let route = (!self.by_former_name.is_empty()).then(|| self.named(name)).flatten();
         let Some(route) = route.filter(|route| !route.settings.former_names().is_empty()) else {
             return BTreeSet::new();

@@ -39,14 +39,14 @@ impl Route {
 
     /// A spelling of `path` that this catch-all matches, and that no route with a longer prefix
     /// does: it has a double slash where `{*rest}` begins.
-    pub(in crate::config) fn spelling_in_rest(&self, path: &str) -> Option<String> {
+    pub(crate) fn spelling_in_rest(&self, path: &str) -> Option<String> {
         let (at, _) = path.match_indices('/').nth(self.segments.len() - 1)?;
         let (prefix, rest) = path.split_at(at);
         Some(format!("{prefix}/{rest}")).filter(|spelling| self.is_of(&self.method, spelling))
     }
 
     /// Whether some path is a spelling of both routes, or of one while it matches the other.
-    pub(in crate::config) fn shares_spelling(&self, other: &Self) -> bool {
+    pub(crate) fn shares_spelling(&self, other: &Self) -> bool {
         let reaches = |one: &Self, other: &Self| {
             one.filled().count() == other.filled().count()
                 || (one.rest && one.filled().count() <= other.filled().count() + 1)
@@ -82,7 +82,7 @@ impl Route {
     }
 
     /// How `path` spells this route's literals and slashes, with `{}` for each value; see [`fill`].
-    pub(in crate::config) fn pattern_of(&self, path: &str) -> Option<String> {
+    pub(crate) fn pattern_of(&self, path: &str) -> Option<String> {
         let mut own = self.filled();
         let texts = path.split('/').map(|text| match (!text.is_empty()).then(|| own.next()) {
             None | Some(Some(Segment::Literal(_))) => Some(text.to_owned()),
@@ -95,7 +95,7 @@ impl Route {
         self.has_spelling(&RequestPath::new(&pattern)).then_some(pattern)
     }
 
-    pub(in crate::config) fn parameter_names(&self) -> Vec<&str> {
+    pub(crate) fn parameter_names(&self) -> Vec<&str> {
         self.path.split('/').filter_map(segment::parameter).map(|(name, _)| name).collect()
     }
 
@@ -179,7 +179,7 @@ pub(crate) fn usual(canonical: &str) -> impl Iterator<Item = String> + use<> {
 }
 
 /// Spells `path` as a [pattern](Route::pattern_of) does, if they have the same literals.
-pub(in crate::config) fn fill(pattern: &str, path: &str) -> Option<String> {
+pub(crate) fn fill(pattern: &str, path: &str) -> Option<String> {
     let mut texts = path.split('/').filter(|it| !it.is_empty());
     let filled = pattern.split('/').map(|own| {
         let text = if own.is_empty() { "" } else { texts.next()? };

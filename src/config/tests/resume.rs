@@ -51,7 +51,7 @@ fn resume_for_needs_resume_and_a_retention_that_covers_it() {
     }
     assert_refused(&operation("resume_for = '1h'"), "wrong-value");
     let policy = policy(&operation(&format!("{RESUME}resume_for = '1h'"))).unwrap();
-    let terms = serde_json::to_string(&crate::config::terms::PublishedTerms::of(&policy, None));
+    let terms = serde_json::to_string(&crate::terms::PublishedTerms::of(&policy, None));
     assert_eq!(terms.unwrap().matches("\"resume_for_ms\":3600000").count(), 1);
 }
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::config::terms::PublishedTerms;
+use crate::terms::PublishedTerms;
 
 const TAKEOVER: &str = "on_unknown = 'takeover'\ndownstream = [{ idempotent = true }]";
 const EARLY: &str = "respond = 'early'";

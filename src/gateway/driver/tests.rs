@@ -95,9 +95,9 @@ impl Bench {
             name: name.clone(),
         };
         let (policy, _) = crate::config::Policy::parse("policy.toml".as_ref(), "").unwrap();
-        let policy = Arc::new(crate::config::naming::ClusterPolicy::from(policy));
+        let policy = Arc::new(crate::service::naming::schemes::ClusterPolicy::from(policy));
         let route = policy.matching(&Method::POST, "/orders");
-        let advisor = crate::service::advice::Advisor::of_operation(&policy, &route).unwrap();
+        let advisor = crate::advice::Advisor::of_operation(&policy, &route).unwrap();
         Job {
             listens: false,
             watch: super::Watch::new(advisor),

@@ -6,10 +6,10 @@ use protocol::response::BodySummary;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::advice::{Advisor, Symptom};
 use crate::gateway::exchange::{ExchangeEvent, UpstreamResponse};
 use crate::gateway::store_policy::StorePolicy;
 use crate::gateway::upstream::ClosingServer;
-use crate::service::advice::{Advisor, Symptom};
 use crate::service::claim_input::ClaimInput;
 
 pub(crate) struct Watch {

@@ -2,8 +2,8 @@ use protocol::RecordName;
 use std::net::Ipv6Addr;
 
 use super::*;
-use crate::config::naming::ClusterPolicy;
 use crate::gateway::tests::policy;
+use crate::service::naming::ClusterPolicy;
 
 const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
 

@@ -5,12 +5,12 @@ use protocol::policy::is_never_stored;
 use protocol::response::StoredBody;
 use protocol::{CommandOutput, Outcome};
 
-use crate::config::naming::ClusterPolicy;
 use crate::config::{Mode, ReplayMode, RouteMatch};
 use crate::gateway::metrics;
 use crate::problem::{AUTH_ENDPOINT, Code, Problem};
-use crate::service::advice::Site;
+use crate::service::naming::ClusterPolicy;
 use crate::service::replay::ReplayResponse;
+use crate::service::site::Site;
 
 /// How a request would have been handled under enforcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

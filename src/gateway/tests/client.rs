@@ -16,7 +16,6 @@ use super::{API_KEY, policy};
 use crate::admission::BodyMemory;
 use crate::admission::{EXECUTIONS_MIN, ExecutionSlots};
 use crate::config::GatewaySettings;
-use crate::config::naming::ClusterPolicy;
 use crate::config::process::upstream::UpstreamSettings;
 use crate::gateway::Gateway;
 use crate::gateway::Upstreams;
@@ -24,6 +23,7 @@ use crate::net::listener;
 use crate::net::shutdown::{self, Stopper};
 use crate::net::tls::ClientTls;
 use crate::service::backend::tests::MemoryBackend;
+use crate::service::naming::ClusterPolicy;
 
 /// A gateway on a dedicated port, stopped on drop.
 pub(super) struct Served {

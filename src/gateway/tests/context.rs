@@ -12,7 +12,7 @@ use super::client::Served;
 use super::stub::Stub;
 use crate::auth::tenant::issuer::{Key, claims, with};
 use crate::config::Policy;
-use crate::config::naming::ClusterPolicy;
+use crate::service::naming::ClusterPolicy;
 
 const BODY: &str = r#"{"amount":1}"#;
 

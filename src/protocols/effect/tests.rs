@@ -5,9 +5,9 @@ use protocol::policy::Effect::{Release, Store, Unknown};
 use protocol::policy::ResponseSource::{Application, Proxy};
 
 use super::*;
-use crate::config::terms::{Limits, PublishedTerms};
 use crate::config::{CallerKind, Policy};
 use crate::problem::{Code, ErrorBody, Executed, Problem, Style};
+use crate::terms::{Limits, PublishedTerms};
 
 /// A status, header lines and a body.
 pub(in crate::protocols) type Reply<'a> = (u16, &'a str, &'a str);

@@ -20,9 +20,9 @@ use protocol::{Claim, Command, CommandOutput, RecordName, ShardPosition, Timesta
 use tokio::sync::watch;
 
 use super::{DigestResult, Store};
-use crate::config::naming::ClusterPolicy;
 use crate::problem::Problem;
 use crate::service::encryption::Encryption;
+use crate::service::naming::ClusterPolicy;
 
 type Submitted<T> = Result<T, SubmitError>;
 

@@ -10,7 +10,6 @@ use ring::hmac::{self, HMAC_SHA256};
 
 use super::{Context, Coverage, Hash, IGNORED, Label, Part, hosts};
 use crate::auth::tenant::{cookies, may_hold_credential};
-use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::{
     ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, PASSTHROUGH_PREFIX,
     TRUSTED_CREDENTIAL,
@@ -19,7 +18,7 @@ use crate::config::{CallerKind, CredentialSource, Ignored, Rotation, RouteMatch}
 use crate::net::header_roles::{Role, is_session_cookie, is_transit_cookie, is_transit_header};
 use crate::problem::Problem;
 use crate::service::backend::Store;
-use crate::service::naming::NamedRecord;
+use crate::service::naming::{ClusterPolicy, NamedRecord};
 
 /// The most entries of one request. With the limit below, they keep a record small.
 const ENTRIES_MAX: usize = 48;

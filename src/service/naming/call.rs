@@ -4,11 +4,11 @@
 use http::header::HOST;
 use protocol::key::NaturalKey;
 
-use crate::config::naming::ClusterPolicy;
 use crate::config::{Field, RouteMatch, Source};
 use crate::net::surrogates;
 use crate::problem::Problem;
 use crate::service::claim_input::{ClaimContent, HttpRequest};
+use crate::service::naming::schemes::ClusterPolicy;
 use crate::service::record_key::RecordKey;
 use crate::service::sub_account;
 

@@ -4,11 +4,11 @@ use http::request::Parts;
 
 use super::record::Identified;
 use crate::auth::tenant::{Identity, Tenants, unauthenticated};
-use crate::config::naming::{ApiKeyOwner, ClusterPolicy, NamingEnd};
 use crate::config::policy::reserved::{ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
 use crate::config::{CallerKind, RouteMatch};
 use crate::problem::Problem;
 use crate::service::backend::Store;
+use crate::service::naming::schemes::{ApiKeyOwner, ClusterPolicy, NamingEnd};
 
 /// Who sent a request.
 #[derive(Clone, Copy)]

@@ -11,11 +11,11 @@ use super::caller::{Caller, FormerIdentity};
 use super::readings::{Reading, readings};
 use super::record::{NamedRecord, RequestKey, Subject};
 use crate::auth::tenant::Identity;
-use crate::config::naming::{ClusterPolicy, NamingEnd};
 use crate::config::{Mode, OperationSettings, Route, RouteMatch};
 use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::claim_input::{ClaimContent, HttpRequest};
+use crate::service::naming::schemes::{ClusterPolicy, NamingEnd};
 
 /// A record that a former naming gives a request.
 pub(super) struct Candidate {

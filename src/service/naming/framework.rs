@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use http::{HeaderMap, Method, Uri};
 
-use crate::config::naming::ClusterPolicy;
 use crate::config::{Route, RouteMatch};
 use crate::service::claim_input::HttpRequest;
+use crate::service::naming::schemes::ClusterPolicy;
 
 /// How an application routes one request, as its middleware reports it.
 #[derive(Clone)]

@@ -4,9 +4,9 @@ use http::Method;
 
 use super::call::Call;
 use super::record::Subject;
-use crate::config::naming::{ClusterPolicy, FormerPolicy, LinkedName, NamingEnd};
 use crate::config::{RouteMatch, parse_unlisted};
 use crate::service::claim_input::HttpRequest;
+use crate::service::naming::schemes::{ClusterPolicy, FormerPolicy, LinkedName, NamingEnd};
 
 /// An operation that may have protected a request.
 pub(super) struct Reading<'a> {

@@ -8,10 +8,10 @@ use protocol::{Fingerprint, RecordName, RequestDigest, Scope};
 use super::call::Call;
 use super::key::{client_key, header_key};
 use crate::auth::tenant::{Identity, unnamed_pieces};
-use crate::config::naming::ClusterPolicy;
 use crate::config::{FALLBACK_KEY_HEADER, OperationSettings, RouteMatch};
 use crate::problem::Problem;
 use crate::service::claim_input::{Binding, ClaimContent, HttpRequest};
+use crate::service::naming::schemes::ClusterPolicy;
 use crate::service::record_key::RecordKey;
 
 /// What an entry point knows about a request.

@@ -1,9 +1,9 @@
 //! The path by which a request is read and compared. The upstream gets the one that was sent.
 
 use crate::config::RouteMatch;
-use crate::config::naming::ClusterPolicy;
 use crate::config::spelling::decode_non_ascii;
 use crate::service::claim_input::HttpRequest;
+use crate::service::naming::schemes::ClusterPolicy;
 
 /// What replaces the target of a request. The default replaces nothing.
 #[derive(Clone, Default)]

@@ -9,10 +9,10 @@ use super::candidates::FormerKeys;
 use super::key::brings_key;
 use super::readings;
 use super::record::Subject;
-use crate::config::naming::ClusterPolicy;
 use crate::config::{FALLBACK_KEY_HEADER, Field, Mode, OperationSettings, RouteMatch, Source};
 use crate::service::claim_input::HttpRequest;
 use crate::service::field_key::may_be_in_body;
+use crate::service::naming::schemes::ClusterPolicy;
 
 /// How much of a request the former namings read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,8 +15,8 @@ use protocol::{Millis, Record, RecordName, Timestamp};
 use tokio::sync::watch;
 
 use super::{Forecast, is_listed_as_retried};
-use crate::config::naming::ClusterPolicy;
 use crate::net::shutdown::Stop;
+use crate::service::naming::ClusterPolicy;
 use crate::telemetry::metrics::reconciler::{UNFINISHED, UNFINISHED_AGE};
 
 /// Bounds on the pause between counts, which is twenty times as long as the last one took.

@@ -22,11 +22,12 @@ use super::plan::Plan;
 use super::progress::NamingProgress;
 use super::upgrade::refuse_newer_settings;
 use super::{drain, revival, sets, since_backup, suspensions};
-use crate::config::naming::{ClusterPolicy, RULES_MAX};
 use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy};
 use crate::net::offload;
 use crate::service::audit::AuditError;
 use crate::service::backend::{Store, latest_metadata};
+use crate::service::naming::ClusterPolicy;
+use crate::service::naming::schemes::RULES_MAX;
 
 /// How long a change waits for its records to be counted, which then continues in the background.
 /// Changes of tenants and API keys can be frequent, so they wait less.

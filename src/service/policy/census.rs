@@ -7,11 +7,10 @@ use cluster::{CensusGroup, CensusRequest, Client, RecordCount, SubmitError};
 use protocol::record::Retention;
 use protocol::{Fence, Timestamp};
 
-use crate::config::naming::{
-    ClusterPolicy, FormerNaming, FoundSpellings, NO_BOUNDARY, NamingHistory,
-};
 use crate::config::{Mode, OperationSettings};
 use crate::service::journal;
+use crate::service::naming::ClusterPolicy;
+use crate::service::naming::schemes::{FormerNaming, FoundSpellings, NO_BOUNDARY, NamingHistory};
 
 /// The timeout for one page, including the retention changes in it.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);

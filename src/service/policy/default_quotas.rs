@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster::{Client, DefaultQuotas, set_default_quotas};
 use protocol::Claim;
 
-use crate::config::naming::ClusterPolicy;
+use crate::service::naming::ClusterPolicy;
 
 /// Makes the shards that this process leads follow `policy`.
 pub(super) fn announce(client: &Client, policy: Arc<ClusterPolicy>) {

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use cluster::meta::{PolicyDocument, PolicyTerms};
 
-use crate::config::naming::ClusterPolicy;
 use crate::config::{ConfigError, Diagnostic, Kind, Policy, TenantBlocks};
+use crate::service::naming::ClusterPolicy;
 
 /// The file name shown in diagnostics.
 const NAME: &str = "policy.toml";

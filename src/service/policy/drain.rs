@@ -13,9 +13,9 @@ use super::census::{Census, Raise};
 use super::document::{is_staged, read_rules};
 use super::progress::NamingProgress;
 use super::{ApplyError, sets, spellings};
-use crate::config::naming::NamingHistory;
 use crate::net::offload;
 use crate::service::backend::Store;
+use crate::service::naming::schemes::NamingHistory;
 
 /// The pause between rounds. It is shortest when a naming is about to expire or is new.
 const PAUSE_MIN: Duration = Duration::from_secs(2);

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::config::naming::ClusterPolicy;
 use crate::config::{Diagnostic, OperationSettings, Route, Severity};
+use crate::service::naming::ClusterPolicy;
 
 const FORWARD_AUTH_REPLACED: &str = "keys that were used under [auth.forward] are still found \
     through its endpoint, so keep that running until they expire. A retry whose credential the \

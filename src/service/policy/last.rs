@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::document::{is_staged, read};
-use crate::config::naming::ClusterPolicy;
+use crate::service::naming::ClusterPolicy;
 
 const FORMAT: u32 = 1;
 

@@ -10,10 +10,11 @@ use super::apply::{ApplyError, ApplyReport, PolicyUpdate};
 use super::diff::Difference;
 use super::document::{document, has_rest_routes, is_staged, place, read};
 use super::{RESTORE_AUTHOR, audit, earlier_keys, lockout};
-use crate::config::naming::{
-    Barrier, ClusterPolicy, FormerNaming, NO_BOUNDARY, NamingHistory, PolicyChange, RULES_MAX,
-};
 use crate::config::{Diagnostic, Severity};
+use crate::service::naming::ClusterPolicy;
+use crate::service::naming::schemes::{
+    Barrier, FormerNaming, NO_BOUNDARY, NamingHistory, PolicyChange, RULES_MAX,
+};
 
 /// What applying a policy involves.
 pub(super) struct Plan {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::census::Census;
-use crate::config::naming::{FormerNaming, NamingHistory};
+use crate::service::naming::schemes::{FormerNaming, NamingHistory};
 use crate::telemetry::metrics::process::{FORMER_NAMING_RECORDS, FORMER_NAMINGS};
 
 /// The most namings that are listed for API keys and homes alone, and names listed for each.

@@ -17,10 +17,11 @@ use super::document::{is_staged, pin_meaning};
 use super::{NamingProgress, place, read, since_backup};
 use crate::auth::published;
 use crate::config::Policy;
-use crate::config::naming::{ClusterPolicy, SetNames};
 use crate::net::listener::Routes;
 use crate::net::offload;
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
+use crate::service::naming::schemes::SetNames;
 use crate::service::policy::retry;
 use crate::telemetry::metrics::process::{POLICY_DEGRADED, POLICY_VERSION};
 

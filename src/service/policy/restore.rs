@@ -26,8 +26,8 @@ use super::document::{
 };
 use super::{ApplyError, BackupNamings, PolicyUpdate, apply};
 use crate::config::Policy;
-use crate::config::naming::ClusterPolicy;
 use crate::service::backend::{Store, latest_metadata};
+use crate::service::naming::ClusterPolicy;
 
 /// The author of a restore, and of the policy that it activates.
 pub(crate) const AUTHOR: &str = "restore";

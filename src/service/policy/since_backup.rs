@@ -16,9 +16,10 @@ use super::plan::Plan;
 use super::read;
 use super::restore::AUTHOR;
 use crate::config::OperationSettings;
-use crate::config::naming::{ClusterPolicy, PolicyChange, Precedents};
 use crate::net::offload;
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
+use crate::service::naming::schemes::{PolicyChange, Precedents};
 use crate::service::quarantine::Escapes;
 
 /// How long loading a policy may wait for earlier ones.

@@ -37,9 +37,9 @@ use super::barrier::{self, PAUSE, STEP};
 use super::census::{Census, Raise};
 use super::document::{is_staged, place, read_rules};
 use super::progress::NamingProgress;
-use crate::config::naming::{NO_BOUNDARY, NamingHistory};
 use crate::net::offload;
 use crate::service::backend::Store;
+use crate::service::naming::schemes::{NO_BOUNDARY, NamingHistory};
 
 /// The longest pause after a failed attempt.
 const PAUSE_MAX: Duration = Duration::from_secs(2);

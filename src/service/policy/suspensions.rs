@@ -12,8 +12,8 @@ use cluster::meta::Meta;
 use super::barrier::STEP;
 use super::plan::Plan;
 use crate::config::OperationSettings;
-use crate::config::naming::PolicyChange;
 use crate::service::backend::Store;
+use crate::service::naming::schemes::PolicyChange;
 
 /// Copies the notes before the new policy is active, and advances `metadata` past these writes.
 pub(super) async fn carry_over(

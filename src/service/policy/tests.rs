@@ -2,7 +2,8 @@ use std::path::Path;
 
 use super::diff::difference;
 use crate::config::Policy;
-use crate::config::naming::{Barrier, ClusterPolicy, PolicyChange};
+use crate::service::naming::ClusterPolicy;
+use crate::service::naming::schemes::{Barrier, PolicyChange};
 
 fn policy(text: &str) -> ClusterPolicy {
     ClusterPolicy::from(

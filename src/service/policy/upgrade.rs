@@ -9,9 +9,9 @@ use super::apply::ApplyError;
 use super::barrier::{PAUSE, STEP};
 use super::settings;
 use crate::config::OperationSettings;
-use crate::config::naming::ClusterPolicy;
 use crate::net::offload;
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
 
 /// Refuses a policy that some member cannot read yet.
 pub(super) async fn refuse_newer_settings(

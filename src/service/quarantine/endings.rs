@@ -18,7 +18,8 @@ use cluster::meta::{EndedScope, Quarantine, QuarantineEnd};
 use protocol::Timestamp;
 
 use crate::config::OperationSettings;
-use crate::config::naming::{Ancestry, ClusterPolicy};
+use crate::service::naming::ClusterPolicy;
+use crate::service::naming::schemes::Ancestry;
 
 /// The author that is recorded when a quarantine ends by itself. No admin can have this name.
 pub(super) const AUTHOR: &str = "oncegate:retention";

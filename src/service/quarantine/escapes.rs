@@ -14,7 +14,8 @@ use cluster::meta::{EndedScope, Quarantine};
 
 use super::endings::Endings;
 use crate::config::OperationSettings;
-use crate::config::naming::{ClusterPolicy, MoveTo, PolicyChange, TenantSource};
+use crate::service::naming::ClusterPolicy;
+use crate::service::naming::schemes::{MoveTo, PolicyChange, TenantSource};
 
 /// A quarantine and its partial endings, against which a policy change is checked.
 ///

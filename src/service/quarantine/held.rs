@@ -11,8 +11,8 @@ use cluster::IndeterminateRecord;
 use protocol::Timestamp;
 
 use crate::config::RouteMatch;
-use crate::config::naming::ClusterPolicy;
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
 
 const PAGE: usize = 100;
 

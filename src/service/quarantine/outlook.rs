@@ -14,10 +14,11 @@ use utoipa::ToSchema;
 
 use super::endings::Endings;
 use super::restored_at;
-use crate::config::naming::{ClusterPolicy, LookupReach, Precedent};
 use crate::config::reconcile::{KeyKind, LookupRule};
 use crate::config::{OperationSettings, Protect};
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
+use crate::service::naming::schemes::{LookupReach, Precedent};
 
 /// The reason to report if the API may know a lost request by a different key, caller or reference
 /// than the active policy would send.

@@ -15,11 +15,11 @@
 use protocol::RecordName;
 use protocol::record::{Generation, State};
 
-use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::ROTATING_CREDENTIAL;
 use crate::config::reconcile::tenants_with_strangers;
 use crate::service::claim_input::is_from_anyone;
 use crate::service::context;
+use crate::service::naming::ClusterPolicy;
 
 /// Whether `generation` is held, and nothing proves that its sender also sent the lost request.
 pub(crate) fn is_sender_unproven(

@@ -30,9 +30,9 @@ use tokio::sync::watch;
 use super::Outlook;
 use super::endings::{AUTHOR, EndedBy, Endings};
 use super::held::{awaiting_operator, may_be_payment};
-use crate::config::naming::ClusterPolicy;
 use crate::net::shutdown::Stop;
 use crate::service::backend::{Store, latest_metadata};
+use crate::service::naming::ClusterPolicy;
 use crate::telemetry::metrics::reconciler::{QUARANTINE_BLOCKED, QUARANTINE_DEADLINE};
 
 const PAGE: usize = 100;

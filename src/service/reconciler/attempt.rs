@@ -17,10 +17,11 @@ use super::client::LookupClient;
 use super::lookup::Lookup;
 use super::targets::Target;
 use super::values::Values;
-use crate::config::naming::{ClusterPolicy, LookupReach};
 use crate::net::offload;
 use crate::service::audit::{Ending, Entry};
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
+use crate::service::naming::schemes::LookupReach;
 use crate::telemetry::metrics::reconciler::{LOOKUPS, RESOLUTIONS};
 
 /// The author of the reconciler's entries in a record's history and the audit log.

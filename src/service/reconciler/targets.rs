@@ -6,10 +6,11 @@ use std::sync::Arc;
 use protocol::record::Generation;
 use protocol::{Millis, RecordName};
 
-use crate::config::naming::{ClusterPolicy, LookupReach};
 use crate::config::reconcile::{KeyKind, LookupRule, Reconcile};
 use crate::config::{OperationSettings, Route, RouteMatch};
 use crate::service::details::Details;
+use crate::service::naming::ClusterPolicy;
+use crate::service::naming::schemes::LookupReach;
 
 /// An operation that has a `reconcile` table, with all that its lookups need from its policy.
 #[derive(Clone, PartialEq)]

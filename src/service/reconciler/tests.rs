@@ -14,10 +14,10 @@ use super::targets::Targets;
 use super::values::Values;
 use crate::admission::BodyMemory;
 use crate::config::Policy;
-use crate::config::naming::ClusterPolicy;
 use crate::net::body::decompress::Content;
 use crate::service::claim_input::{ClaimContent, HttpRequest};
 use crate::service::details::{NewDetails, Origin, UpstreamKey};
+use crate::service::naming::ClusterPolicy;
 
 const SEARCH: &str = r#"
 url = "http://api.test/payments?order={/order}"

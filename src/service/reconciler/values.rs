@@ -8,12 +8,12 @@ use protocol::record::Generation;
 use protocol::{RecordName, Scope};
 
 use super::targets::Target;
-use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 use crate::config::reconcile::{KeyKind, Placeholder};
 use crate::config::{Field, normalize_path};
 use crate::service::context::account_headers;
 use crate::service::details::{Details, client_key, is_exact};
+use crate::service::naming::ClusterPolicy;
 use crate::service::quarantine::is_name_shared;
 
 const OTHER_VALUES: &str =

@@ -13,8 +13,8 @@ use futures_util::future::try_join_all;
 use protocol::{IdempotencyKey, Record, RecordName, Scope};
 
 use crate::api::admin::record_filter::ListQuery;
-use crate::config::naming::ClusterPolicy;
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
 use crate::service::record_key::RecordKey;
 
 /// Each scope of a shard takes a round trip to its leader. After the first few, time counts too.

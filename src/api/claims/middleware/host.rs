@@ -20,11 +20,11 @@ use super::routing::Routing;
 use crate::api::Api;
 use crate::api::claims::Call;
 use crate::config::OperationSettings;
-use crate::config::naming::ClusterPolicy;
 use crate::config::policy::services::request_host;
 use crate::gateway::embedded::Incoming;
 use crate::problem::Problem;
 use crate::service::backend::Store;
+use crate::service::naming::ClusterPolicy;
 
 /// A request with or without its host, and its record if it is protected and valid.
 pub(super) struct Interpretation {

@@ -16,13 +16,13 @@ use crate::api::claims::body::base64_bytes;
 use crate::api::claims::journal::Relay;
 use crate::api::claims::outcome::{GrantResponse, serialize};
 use crate::auth::tenant::Identity;
-use crate::config::naming::ClusterPolicy;
 use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, CALLER_PREFIX};
 use crate::net::json::short_list;
 use crate::net::json_rpc::Call;
 use crate::net::listener::escape_target;
 use crate::problem::{Code, Problem};
 use crate::protocols::RequestShape;
+use crate::service::naming::ClusterPolicy;
 
 /// The header limits of the gateway's listener and upstream client.
 const HEADER_LINES_MAX: usize = 1024;

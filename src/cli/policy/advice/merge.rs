@@ -6,8 +6,8 @@
 use protocol::Millis;
 use toml_edit::{DocumentMut, Item, RawString, TableLike, Value};
 
+use crate::advice::timeouts::{self, Raise};
 use crate::config::{OperationSettings, Route, parse_duration};
-use crate::service::advice::timeouts::{self, Raise};
 
 /// Returns `None` if the policy lacks the operation.
 pub(super) fn merge(policy: &mut DocumentMut, raise: &Raise<'_>) -> Option<()> {

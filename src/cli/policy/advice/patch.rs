@@ -8,10 +8,10 @@ use similar::{Algorithm, DiffTag, TextDiff, capture_diff_slices};
 use toml_edit::DocumentMut;
 
 use super::merge::merge;
+use crate::advice::timeouts::{ANSWER_WITHIN_MAX, MAX_EXECUTION_MAX, Raise};
 use crate::api::responses::AdviceView;
 use crate::cli::CliError;
 use crate::config::{OperationSettings, Policy};
-use crate::service::advice::timeouts::{ANSWER_WITHIN_MAX, MAX_EXECUTION_MAX, Raise};
 
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 

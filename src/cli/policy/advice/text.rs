@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use super::overlaps::is_explained;
+use crate::advice::{Entry, Finding};
 use crate::api::responses::{AdviceList, AdviceView, RouteView};
 use crate::cli::output::wrap;
-use crate::service::advice::{Entry, Finding};
 use crate::telemetry::text::printable;
 
 /// How many routes have their findings in full. A scanner's paths would otherwise fill the screen.

@@ -16,9 +16,9 @@ use protocol::{
 use tokio::sync::{Barrier, watch};
 
 use super::{Fault, Kind, MemoryShard};
-use crate::config::naming::ClusterPolicy;
 use crate::service::backend::Store;
 use crate::service::encryption::Encryption;
+use crate::service::naming::ClusterPolicy;
 
 /// The wall clock's reading when a test begins: 2023-11-14T22:13:20Z.
 const START: Timestamp = Timestamp::from_millis(1_700_000_000_000);

@@ -9,13 +9,13 @@ use protocol::{Command, Outcome};
 
 use super::MemoryBackend;
 use crate::auth::tenant::Identity;
-use crate::config::naming::{ClusterPolicy, NamingHistory, PolicyChange, Precedents};
 use crate::config::{Mode, Policy};
 use crate::problem::Problem;
 use crate::service::claim::ClaimBuilder;
 use crate::service::claim_input::ClaimContent;
 use crate::service::journal::Proof;
-use crate::service::naming::{Call, Caller, Located, Search, Subject};
+use crate::service::naming::schemes::{NamingHistory, PolicyChange, Precedents};
+use crate::service::naming::{Call, Caller, ClusterPolicy, Located, Search, Subject};
 
 const FILE: &str = "policy.toml";
 

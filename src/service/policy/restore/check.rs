@@ -10,7 +10,7 @@ use protocol::{Record, RecordName, Timestamp};
 
 use super::homes::{Regions, RestoredHomes};
 use super::{PolicyChoice, RestoreError, installation, policies};
-use crate::config::naming::PolicyChange;
+use crate::service::naming::schemes::PolicyChange;
 use crate::service::policy::apply::{NAMED_MAX, listed};
 use crate::service::policy::plan::Plan;
 use crate::service::policy::{ApplyError, BackupNamings, PolicyUpdate};

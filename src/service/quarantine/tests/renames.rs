@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::*;
 use crate::config::Policy;
-use crate::config::naming::{PolicyChange, Precedents};
+use crate::service::naming::schemes::{PolicyChange, Precedents};
 
 /// A policy with an operation for each "NAME PATH FORMER_NAME...".
 fn policy(lines: &str, operations: &[&str]) -> ClusterPolicy {

@@ -3,7 +3,7 @@ mod any_traffic;
 use http::Method;
 
 use super::*;
-use crate::service::advice::Entry;
+use crate::advice::Entry;
 
 const SLOW: &str = "[[operation]]    # add to the one that you have\nmatch = \"POST /pay\"\n\
     answer_within = \"35s\"\nmax_execution = \"120s\"";

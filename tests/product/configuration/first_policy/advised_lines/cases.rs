@@ -9,7 +9,7 @@ use super::worlds::World;
 use crate::configuration::first_policy::findings::{AS_LIVE, line};
 use crate::configuration::first_policy::first_policy;
 
-const PROBED_SOURCE: &str = include_str!("../../../../../src/service/advice/probed.rs");
+const PROBED_SOURCE: &str = include_str!("../../../../../src/advice/probed.rs");
 
 /// The entries of `verify`, and how their texts begin.
 pub(super) const PROBED: [(&str, &str); 8] = [

@@ -14,10 +14,11 @@ use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
 use super::{Patch, applied, parsed};
+use crate::advice::ledger::Ledger;
+use crate::advice::{Entry, Symptom};
 use crate::api::responses::{AdviceList, AdviceView};
 use crate::config::Policy;
-use crate::service::advice::ledger::Ledger;
-use crate::service::advice::{Entry, Site, Symptom};
+use crate::service::site::Site;
 
 const SEEDS: u64 = 300;
 

@@ -27,14 +27,14 @@ const ODD_WORDS: [&str; 10] =
 pub(crate) struct Site {
     pub(crate) service: Option<String>,
     /// The path of the operation's `match`, one that a new operation could have, or a job's name.
-    pub(super) path: String,
+    pub(crate) path: String,
     /// Empty for a job.
-    pub(super) method: String,
+    pub(crate) method: String,
 }
 
 /// What a [`Site`] is made from. Those with the same hash give the same site.
 #[derive(Clone, Copy)]
-pub(super) struct SiteRef<'a> {
+pub(crate) struct SiteRef<'a> {
     service: Option<&'a str>,
     method: &'a str,
     path: SitePath<'a>,
@@ -49,7 +49,7 @@ enum SitePath<'a> {
 }
 
 impl<'a> SiteRef<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         settings: &'a OperationSettings,
         service: Option<&'a str>,
         method: &'a str,
@@ -65,7 +65,7 @@ impl<'a> SiteRef<'a> {
     }
 
     /// For a claim or a record, of which only the operation is known.
-    pub(super) fn of_operation(route: &'a RouteMatch<'_>) -> Self {
+    pub(crate) fn of_operation(route: &'a RouteMatch<'_>) -> Self {
         let name = route.name_in_policy();
         if route.settings.route.is_none() && parse_unlisted(name).is_none() {
             return Self { service: route.service, method: "", path: SitePath::Job(name) };
@@ -74,11 +74,11 @@ impl<'a> SiteRef<'a> {
         Self::new(route.settings, route.service, method, path)
     }
 
-    pub(super) fn is_listed(self) -> bool {
+    pub(crate) fn is_listed(self) -> bool {
         matches!(self.path, SitePath::Listed(_))
     }
 
-    pub(super) fn to_site(self) -> Site {
+    pub(crate) fn to_site(self) -> Site {
         let path = match self.path {
             SitePath::Listed(path) => path.to_owned(),
             SitePath::Unlisted(path) => masked(path),
@@ -124,17 +124,17 @@ impl Site {
         SiteRef::of_operation(route).to_site()
     }
 
-    pub(super) fn is_others(&self) -> bool {
+    pub(crate) fn is_others(&self) -> bool {
         self.method.is_empty() && self.path.is_empty()
     }
 
     /// Whether a policy can list it.
-    pub(super) fn is_protectable(&self) -> bool {
+    pub(crate) fn is_protectable(&self) -> bool {
         !matches!(&*self.method, "PUT" | "DELETE")
     }
 
     /// The name under which workers claim, if it is no route.
-    pub(super) fn job(&self) -> Option<&str> {
+    pub(crate) fn job(&self) -> Option<&str> {
         (self.method.is_empty() && !self.is_others()).then_some(self.path.as_str())
     }
 
@@ -148,7 +148,7 @@ impl Site {
     }
 
     /// The route's operation under a policy, which may have changed since the route was seen.
-    pub(super) fn operation<'a>(&'a self, policy: &'a Policy) -> Option<RouteMatch<'a>> {
+    pub(crate) fn operation<'a>(&'a self, policy: &'a Policy) -> Option<RouteMatch<'a>> {
         if self.job().is_some() {
             return policy.named(&self.to_string());
         }
@@ -163,7 +163,7 @@ impl Site {
     }
 
     /// The settings of [`Self::operation`], or `None` if the policy exempts the route.
-    pub(super) fn settings<'a>(&'a self, policy: &'a Policy) -> Option<&'a OperationSettings> {
+    pub(crate) fn settings<'a>(&'a self, policy: &'a Policy) -> Option<&'a OperationSettings> {
         let settings = self.operation(policy)?.settings;
         (!settings.is_exempt).then_some(&**settings)
     }

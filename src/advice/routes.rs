@@ -16,8 +16,8 @@ use protocol::{Millis, Timestamp};
 use super::counts::Counts;
 use super::findings;
 use super::sharing::Routes;
-use super::site::{Site, SiteRef};
 use crate::config::SettingsDigest;
+use crate::service::site::{Site, SiteRef};
 
 /// The limit of unlisted routes, which strangers can invent. The policy limits the listed ones.
 pub(super) const ROWS_MAX: usize = 256;

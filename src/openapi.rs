@@ -22,7 +22,7 @@ use self::document::{Document, Parameter, members};
 use self::keys::Key;
 use self::paths::{Routes, Server};
 use self::security::Security;
-use super::{Diagnostic, Route, Severity};
+use crate::config::{Diagnostic, Route, Severity};
 
 /// Validating a policy takes time that is quadratic in its routes.
 const ENDPOINTS_MAX: usize = 10_000;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::routes::Counter;
-use super::site::SiteRef;
 use super::{Entry, Subject, Symptom, ledger};
-use crate::config::naming::ClusterPolicy;
 use crate::config::{KeyScope, OperationSettings, RouteMatch};
 use crate::problem::Code;
+use crate::service::naming::ClusterPolicy;
+use crate::service::site::SiteRef;
 
 /// Counts the claims of one operation.
 pub(crate) struct JobCounter {

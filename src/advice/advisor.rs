@@ -12,8 +12,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use http::{HeaderMap, Method, StatusCode, Uri, request, response};
 use protocol::{Claim, RequestDigest};
 
-use super::{Site, Subject, Symptom, callers, headers, ledger, secrets};
-use crate::config::naming::ClusterPolicy;
+use super::{Subject, Symptom, callers, headers, ledger, secrets};
 use crate::config::operation::SNAPSHOT_MAX;
 use crate::config::policy::reserved::ABSENT_CREDENTIAL;
 use crate::config::process::REQUEST_BODY_MAX;
@@ -24,6 +23,8 @@ use crate::problem::{NO_CREDENTIAL, Problem};
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::{Message, Protocol};
 use crate::service::claim_input::ClaimInput;
+use crate::service::naming::ClusterPolicy;
+use crate::service::site::Site;
 
 /// The media types whose clients act on each part as it arrives.
 const STREAMS: [&str; 4] =

@@ -4,13 +4,13 @@ use cluster::{Clock, SystemClock};
 use http::Method;
 
 use super::{LOCKED, NOW, policy, seen, site};
-use crate::config::naming::ClusterPolicy;
+use crate::advice::counts::Counts;
+use crate::advice::ledger::Ledger;
+use crate::advice::routes::{PERIOD, ROWS_MAX, Table};
+use crate::advice::sharing::{self, REPORT_BYTES_MAX};
 use crate::problem::Code;
-use crate::service::advice::counts::Counts;
-use crate::service::advice::ledger::Ledger;
-use crate::service::advice::routes::{PERIOD, ROWS_MAX, Table};
-use crate::service::advice::sharing::{self, REPORT_BYTES_MAX};
-use crate::service::advice::site::SiteRef;
+use crate::service::naming::ClusterPolicy;
+use crate::service::site::SiteRef;
 
 fn count(table: &mut Table, policy: &ClusterPolicy, path: &str, change: impl FnOnce(&mut Counts)) {
     let settings = policy.matching(&Method::POST, path).settings;

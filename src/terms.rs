@@ -118,7 +118,7 @@ pub(crate) struct OperationTerms {
     #[serde(skip)]
     media_type: String,
     #[serde(skip)]
-    redelivery: super::Redelivery,
+    redelivery: crate::config::Redelivery,
     /// The request headers that every response repeats.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     echo_headers: Vec<String>,

@@ -12,11 +12,11 @@ use protocol::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::counts::Counts;
-use super::routes;
 use super::sharing::{self, RouteCounts, Routes};
-use super::{Entry, Finding, Site, Subject, Symptom, catalogue, findings};
-use crate::config::naming::ClusterPolicy;
+use super::{Entry, Finding, Subject, Symptom, catalogue, findings, routes};
 use crate::config::{OperationSettings, SettingsDigest};
+use crate::service::naming::ClusterPolicy;
+use crate::service::site::Site;
 use crate::telemetry::log_limit::LogLimit;
 use crate::telemetry::logs::POLICY_ADVICE;
 

@@ -6,15 +6,15 @@ use http::{HeaderMap, Method, response};
 use protocol::Claim;
 
 use super::Advisor;
+use crate::advice::counts::Counts;
+use crate::advice::routes::Counter;
+use crate::advice::{Symptom, cookies, ledger, repeats, responses};
 use crate::config::Rotation;
 use crate::problem::Code;
 use crate::protocols::REPLAYED;
-use crate::service::advice::counts::Counts;
-use crate::service::advice::routes::Counter;
-use crate::service::advice::site::SiteRef;
-use crate::service::advice::{Symptom, cookies, ledger, repeats, responses};
 use crate::service::details::Details;
 use crate::service::naming::key::brings_key;
+use crate::service::site::SiteRef;
 use crate::service::traffic::TURNED_AWAY;
 
 impl Advisor {

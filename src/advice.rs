@@ -3,7 +3,7 @@
 //! | Step | Where |
 //! |---|---|
 //! | An entry point shows an [`Advisor`] what has happened | `advisor`; for workers, `jobs` |
-//! | The process counts every write by route | `site`, `counts`, `routes` |
+//! | The process counts every write by route | `service::site`, `counts`, `routes` |
 //! | It also counts each [`Symptom`], and shares all counts in its statistics | `ledger`, `sharing` |
 //! | A reader asks which of a route's counts need attention | `findings` |
 //! | It looks each symptom up under the active policy, and gets an [`Entry`] | `catalogue` |
@@ -34,7 +34,6 @@ mod routes;
 mod secrets;
 mod separation;
 mod sharing;
-mod site;
 mod storage;
 mod symptom;
 #[cfg(test)]
@@ -48,9 +47,9 @@ pub(crate) use self::advisor::{Advisor, declared_length, is_json_rpc};
 pub(crate) use self::catalogue::ignored_key;
 pub(crate) use self::findings::Finding;
 pub(crate) use self::jobs::JobCounter;
-pub(crate) use self::site::Site;
 pub(crate) use self::symptom::Symptom;
 use crate::config::{OperationSettings, Policy};
+use crate::service::site::Site;
 
 /// One piece of advice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
