@@ -53,7 +53,7 @@ pub use process::address::{parse_upstream, unreachable_addr};
 pub(crate) use process::runtime::RuntimeSettings;
 pub(crate) use process::{API_PORT, FINISH_WITHIN};
 pub(crate) use route::{
-    PathParameter, RequestPath, is_target, normalize_path, parse_unlisted, spelling,
+    PathParameter, RequestPath, is_target, normalize_path, parse_unlisted, variant,
 };
 pub use route::{Route, RouteError};
 pub use route_match::RouteMatch;

@@ -34,7 +34,7 @@ pub const BASELINE: u16 = 5;
 /// Adds policies above [`INLINE_POLICY_BYTES_MAX`](crate::meta::INLINE_POLICY_BYTES_MAX).
 pub(crate) const LARGE_POLICIES: u16 = 6;
 
-/// Adds [former namings](protocol::naming) and the policy history.
+/// Adds [previous key schemes](protocol::naming) and the policy history.
 pub(crate) const FORMER_NAMINGS: u16 = 7;
 
 /// Adds [shard sets](crate::meta::ShardSet) that come and go, and zones.

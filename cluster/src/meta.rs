@@ -36,8 +36,8 @@ pub(crate) use self::change::{ChangeOutcome, Entry};
 pub(crate) use self::extension::{Constants, Extension, MemberAddress};
 pub(crate) use self::first_look::FirstLook;
 pub(crate) use self::healing::{Healing, HealingChange};
-pub use self::history::{FORMER_NAMINGS_BYTES_MAX, FormerNamings, POLICY_VERSIONS_MAX};
 pub(crate) use self::history::{History, NamingsChange};
+pub use self::history::{POLICY_VERSIONS_MAX, PREVIOUS_SCHEMES_BYTES_MAX, PreviousSchemes};
 pub(crate) use self::hold::{Evidence, Hold, HoldChange};
 pub use self::layout::{
     DRAINING_SETS_MAX, SetError, SetPlan, SetSpec, SetState, ShardSet, Survive,

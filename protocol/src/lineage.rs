@@ -248,8 +248,9 @@ impl Identity {
 }
 
 impl Record {
-    /// The generation that keeps this name in use under a former naming or in a draining shard
-    /// set. Unlike [`Self::generation`], it may be a released one whose successor must start here.
+    /// The generation that keeps this name in use under a previous key scheme or in a draining
+    /// shard set. Unlike [`Self::generation`], it may be a released one whose successor must start
+    /// here.
     pub fn occupant(&self) -> Option<&Generation> {
         match self {
             Self::Live(generation) if generation.has_released_request() => Some(generation),

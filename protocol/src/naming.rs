@@ -6,7 +6,7 @@
 //! before the barrier if and only if its ID is at most the boundary.
 //!
 //! Records are never renamed. Before a request claims its current name, it looks up the names that
-//! former namings give it, and a generation from before their boundary decides it instead.
+//! previous key schemes give it, and a generation from before their boundary decides it instead.
 //!
 //! # The barrier
 //!
@@ -33,7 +33,7 @@
 //! former name with the `FormerName` qualifier. If that generation has ended by then, the result is
 //! `OtherNaming`, and the gateway repeats its lookups through the log.
 //!
-//! - Claims and imports look up every former naming. *Prevents:* a retry executes again.
+//! - Claims and imports look up every previous key scheme. *Prevents:* a retry executes again.
 //! - Read only a replica that has the gateway's naming version and is not being restored.
 //!   *Prevents:* a miss that is not permanent.
 //! - Ignore generations after the boundary. *Prevents:* a caller gets the response of the name's
@@ -66,7 +66,7 @@
 //!   the scan misses records.
 //! - Raise all counters to the highest again before retiring. *Prevents:* without the lookup, a
 //!   grant's fence is below that of an earlier takeover.
-//! - A backup carries the former namings, and fails if the naming changes while it is taken.
+//! - A backup carries the previous key schemes, and fails if the naming changes while it is taken.
 //!   *Prevents:* restored records are not found.
 //! - A restore installs them behind a barrier, before it loads records. *Prevents:* a gateway uses
 //!   the new cluster's initial naming.

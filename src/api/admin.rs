@@ -280,7 +280,7 @@ async fn locate(
         deadline: Instant::now() + SUBMIT_TIMEOUT,
     };
     let located = search.locate(Subject::Call(call)).await?;
-    // A former naming may lead to another tenant, to which the credential once belonged.
+    // A previous key scheme may lead to another tenant, to which the credential once belonged.
     admin.require_tenant(located.record.name.tenant().unwrap_or_default())?;
     Ok(located)
 }

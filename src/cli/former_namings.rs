@@ -1,4 +1,4 @@
-//! Text output about the former namings that are draining.
+//! Text output about the previous key schemes that are draining.
 
 use protocol::Timestamp;
 

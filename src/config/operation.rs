@@ -15,10 +15,10 @@ pub(crate) mod references;
 pub(super) mod resume;
 pub(super) mod scope_by;
 pub(super) mod settings;
-pub(super) mod spelling_lint;
 pub(super) mod stored;
 pub(super) mod timing;
 pub(super) mod unknown;
+pub(super) mod variant_lint;
 
 use std::ops::RangeInclusive;
 

@@ -225,7 +225,7 @@ fn operations(
         read.iter().filter_map(|(at, it)| it.as_ref().map(|it| (at.clone(), it))).collect();
     services.check(section, &read);
     operation::aliases::check(section, services, &read);
-    operation::spelling_lint::check(section, services, &read);
+    operation::variant_lint::check(section, services, &read);
     for service in services.names().into_iter().map(Some).chain([None]) {
         let own = whole.iter().filter(|(_, it)| services.split(&it.name).0 == service);
         let own: Vec<_> = own.cloned().collect();

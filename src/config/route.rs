@@ -16,7 +16,7 @@ mod framework;
 mod parameter;
 mod percent;
 mod segment;
-pub(crate) mod spelling;
+pub(crate) mod variant;
 
 /// A method and a path pattern: `POST /v1/charges/{id}/capture`, `POST /v1/jobs/{id}:cancel` or
 /// `POST /v1/files/{*rest}`.
@@ -76,8 +76,8 @@ impl<'a> RequestPath<'a> {
         self.folded.get_or_init(|| {
             let filled = self.segments.iter().filter(|segment| !segment.is_empty());
             let fold = |segment: &Cow<'a, str>| match segment {
-                Cow::Borrowed(text) => spelling::folded(text),
-                Cow::Owned(text) => spelling::folded(text).into_owned().into(),
+                Cow::Borrowed(text) => variant::folded(text),
+                Cow::Owned(text) => variant::folded(text).into_owned().into(),
             };
             filled.map(fold).collect()
         })

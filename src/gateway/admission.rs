@@ -34,7 +34,7 @@ impl Gateway {
         matched: &RouteMatch<'_>,
     ) -> Result<Identity, Problem> {
         let (backend, callers) = (&self.shared.backend, &matched.settings.callers);
-        let is_revoked = |digest: &_| self.shared.policy.former.has_revoked(digest);
+        let is_revoked = |digest: &_| self.shared.policy.previous.has_revoked(digest);
         if journal::may_be_lost(backend, matched.settings) {
             self.shared.tenants.refuse_revoked_key(head, callers, is_revoked)?;
         }
@@ -59,12 +59,12 @@ impl Gateway {
         let policy = &self.shared.policy;
         let is_closed =
             |tenant: &str| quarantine::is_closed(&self.shared.backend, policy, matched, tenant);
-        if policy.former.is_empty() || !is_closed("") || is_closed(&caller.tenant) {
+        if policy.previous.is_empty() || !is_closed("") || is_closed(&caller.tenant) {
             return false;
         }
 
         let digest = self.shared.tenants.api_key_digest(&head.headers);
-        digest.and_then(|digest| policy.former.revoked_from(&digest)).is_some_and(is_closed)
+        digest.and_then(|digest| policy.previous.revoked_from(&digest)).is_some_and(is_closed)
     }
 
     /// The upstream of a protected request with these upstream headers. It counts failures by

@@ -133,7 +133,7 @@ fn check<C: Clone>(request: &Routed<'_>, facts: &Facts<C>) -> Result<Decision<C>
 
     // A retry stays protected even if the policy has changed since its first attempt.
     if let Coverage::Unprotected(reason) = coverage {
-        let may_have_record = reason != Reason::Harmless && !policy.former.is_empty();
+        let may_have_record = reason != Reason::Harmless && !policy.previous.is_empty();
         match facts.has_former_record {
             None if may_have_record => return Ok(Decision::NeedFormerRecord),
             None | Some(false) => {
@@ -158,8 +158,8 @@ fn check<C: Clone>(request: &Routed<'_>, facts: &Facts<C>) -> Result<Decision<C>
     }
     let Some(caller) = facts.caller.clone().transpose()? else { return Ok(Decision::NeedCaller) };
     reject_duplicate_content_type(&head.headers)?;
-    // A former naming may accept a key that the active one rejects.
-    if policy.former.is_empty() {
+    // A previous key scheme may accept a key that the active one rejects.
+    if policy.previous.is_empty() {
         header_key(&head.headers, route)?;
     }
     Ok(Decision::Protect { caller, is_former: coverage != Coverage::Protected })

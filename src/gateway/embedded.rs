@@ -133,8 +133,8 @@ impl Incoming {
                     former = Box::pin(self.former_record(search)).await?;
                     facts.has_former_record = Some(former.is_some());
                 }
-                // A former naming may accept a caller that the active one rejects.
-                Decision::NeedCaller if !policy.former.is_empty() => facts.caller = Some(Ok(())),
+                // A previous key scheme may accept a caller that the active one rejects.
+                Decision::NeedCaller if !policy.previous.is_empty() => facts.caller = Some(Ok(())),
                 Decision::NeedCaller => facts.caller = Some(caller.identify(&route).map(drop)),
                 Decision::Protect { .. } => match former {
                     Some(located) => break Ok(located),

@@ -148,26 +148,26 @@ impl<'a> ClaimBuilder<'a> {
         let RouteMatch { settings, listed, path, is_respelled, .. } = self.route;
         // The first attempt may have had any spelling that the backup shows in use.
         let was_respelled =
-            |route| self.policy.former.policies().iter().any(|it| it.was_respelled(route));
+            |route| self.policy.previous.policies().iter().any(|it| it.was_respelled(route));
         if self.policy.precedents.of(settings).is_none() {
             return false;
         }
 
         let restored_in = store.with_quarantine(|quarantine, _| quarantine.epoch);
         let is_since_restore = |boundary: Option<Fence>| boundary.map(Fence::epoch) >= restored_in;
-        if is_since_restore(self.policy.former.long_tokens_at)
+        if is_since_restore(self.policy.previous.long_tokens_at)
             && self.policy.auth.has_tokens_beside_delegate()
             && matches!(content, ClaimContent::Request(request) if has_long_token(&request.headers))
         {
             return true;
         }
-        if is_since_restore(self.policy.former.merged_at) {
+        if is_since_restore(self.policy.previous.merged_at) {
             return *is_respelled
                 || (!listed && path.is_some() && settings.is_key_scoped())
                 || settings.routes().any(was_respelled);
         }
         *is_respelled
-            && is_since_restore(self.policy.former.ranked_at)
+            && is_since_restore(self.policy.previous.ranked_at)
             && self.policy.routes.has_route_within_catch_all()
     }
 

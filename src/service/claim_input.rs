@@ -28,7 +28,7 @@ use crate::protocols::effect::router;
 use crate::protocols::{FieldSource, ParsedBody, Protocol, RequestShape};
 use crate::service::context::Context;
 use crate::service::details::Comparison;
-use crate::service::naming::{Framework, Spelling};
+use crate::service::naming::{Framework, PathVariant};
 use crate::service::site::Site;
 use crate::service::sub_account;
 use crate::telemetry::log_limit::LogLimit;
@@ -83,7 +83,7 @@ pub(crate) struct HttpRequest {
     pub(crate) route_path: Option<String>,
     /// How the application routes the request, if middleware received it.
     pub(crate) framework: Option<Arc<Framework>>,
-    pub(crate) spelling: Spelling,
+    pub(crate) variant: PathVariant,
     /// Set while several namings read the request.
     pub(crate) parsed: Option<Arc<ParsedBody>>,
 }
@@ -209,7 +209,7 @@ impl ClaimInput {
         }
         let differences = self.differences(stored);
         if differences.is_empty()
-            && matches!(&self.content, ClaimContent::Request(it) if it.spelling.is_uncertain)
+            && matches!(&self.content, ClaimContent::Request(it) if it.variant.is_uncertain)
         {
             let detail = "this key was already used with a different request, or with another \
                           spelling of its path; if this is a retry, spell the path as before";
@@ -241,7 +241,7 @@ impl ClaimInput {
             ClaimContent::Request(request) => {
                 let mut shape = input.protocol.shape(&request.fields());
                 shape.respelled =
-                    request.spelling.is_respelled.then(|| router::path_hash(request.path()));
+                    request.variant.is_respelled.then(|| router::path_hash(request.path()));
                 shape
             }
             ClaimContent::Payload(_) | ClaimContent::Opaque(_) => RequestShape::default(),
@@ -360,7 +360,7 @@ impl HttpRequest {
             content,
             route_path: None,
             framework: None,
-            spelling: Spelling::default(),
+            variant: PathVariant::default(),
             parsed: None,
         }
     }

@@ -52,7 +52,7 @@ pub(crate) struct Encryption {
     former: Option<Arc<FormerDigests>>,
 }
 
-/// The digest keys of former namings with their boundaries, oldest first.
+/// The digest keys of previous key schemes with their boundaries, oldest first.
 struct FormerDigests {
     keys: Vec<(Option<KeyId>, Fence)>,
     /// The active naming version.
@@ -105,7 +105,7 @@ impl Encryption {
     }
 
     pub(super) fn under(&self, policy: &ClusterPolicy) -> Self {
-        let keys = policy.former.digest_keys(policy.encryption.digest_key);
+        let keys = policy.previous.digest_keys(policy.encryption.digest_key);
         let naming = policy.naming_version();
         let former = (!keys.is_empty()).then(|| Arc::new(FormerDigests { keys, naming }));
         Self { policy: policy.encryption, former, ..self.clone() }

@@ -25,7 +25,7 @@ use super::backend::Store;
 use super::claim_input::ClaimInput;
 use super::details::Details;
 use super::submit::CheckError;
-use crate::config::{OperationSettings, spelling};
+use crate::config::{OperationSettings, variant};
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::effect::router::{self, Rejection};
 
@@ -152,7 +152,7 @@ fn is_misrouted(
     if let Some(mark) = header(SHADOW_MARK).filter(|_| is_shadow) {
         // Release 0.5.0 marked the response to a listed path with the digest of the path's outline,
         // which all its variants share. Such a response stays valid for every variant.
-        return ![digest(sent), digest(&spelling::outline(sent))].contains(&mark.value);
+        return ![digest(sent), digest(&variant::outline(sent))].contains(&mark.value);
     }
     let details = match stored.recorded_attempts().last() {
         Some(attempt) => Details::of_attempt(&claim.name, attempt),

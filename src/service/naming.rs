@@ -12,11 +12,11 @@ mod framework;
 mod guest;
 mod import;
 pub(crate) mod key;
+mod path_variant;
 mod readings;
 mod record;
 pub(crate) mod schemes;
 mod search;
-mod spelling;
 #[cfg(test)]
 mod tests;
 mod unprotected;
@@ -27,11 +27,11 @@ use std::time::Instant;
 pub(crate) use call::Call;
 pub(crate) use caller::Caller;
 use candidates::FormerKeys;
-pub(crate) use framework::{Framework, Spellings};
+pub(crate) use framework::{Framework, PathVariants};
+pub(crate) use path_variant::PathVariant;
 pub(crate) use record::{ForwardedKey, NamedRecord, Subject};
 use record::{Identified, RequestKey};
 pub(crate) use schemes::ClusterPolicy;
-pub(crate) use spelling::Spelling;
 pub(crate) use unprotected::{FormerInput, former_input, has_former_key};
 
 use crate::config::{Mode, RouteMatch};
@@ -60,7 +60,7 @@ pub(crate) struct Located {
     /// The store for every command on the record.
     pub(crate) store: Store,
     pub(crate) subject: Subject,
-    /// Whether a former naming or a draining shard set gave the name. The record then exists.
+    /// Whether a previous key scheme or a draining shard set gave the name. The record then exists.
     pub(crate) is_former: bool,
 }
 
@@ -90,7 +90,7 @@ impl Search<'_> {
         };
         let (current, keys, subject) = self.read(caller, subject).await;
         let has_one_set = |it: &NamedRecord| self.policy.sets.draining(it.name.home()).is_empty();
-        if self.policy.former.is_empty() && current.as_ref().map_or(true, has_one_set) {
+        if self.policy.previous.is_empty() && current.as_ref().map_or(true, has_one_set) {
             let (record, store) = (current?, self.store.clone());
             return Ok(Located { record, store, subject, is_former: false });
         }
@@ -126,7 +126,7 @@ impl Search<'_> {
         offload::run(subject.bytes(), move || {
             let route = route(&policy, &subject, is_admin);
             route.iter().for_each(|route| subject.spell(&policy, route));
-            let shared = (!policy.former.is_empty()).then(|| subject.parsing_once());
+            let shared = (!policy.previous.is_empty()).then(|| subject.parsing_once());
             let record = caller.and_then(|caller| {
                 let route = route?;
                 let home = policy.set_of(&caller.identity.tenant);

@@ -102,14 +102,14 @@ impl Forecast {
     ) -> bool {
         let policy = &*self.policy;
         // A gateway finds this out for a stored request, from the request's own credential.
-        if generation.stored.is_some() || policy.former.is_empty() {
+        if generation.stored.is_some() || policy.previous.is_empty() {
             return false;
         }
         let Some(scope) = name.scope() else { return false };
         let tenant = scope.tenant.as_str();
         let named_at = generation.named_at();
 
-        let departed = Vec::from_iter(policy.former.departures(tenant, named_at));
+        let departed = Vec::from_iter(policy.previous.departures(tenant, named_at));
         let was_assigned = assigns(policy.origin_of(stored_name, named_at), stored_name, tenant);
         if departed.is_empty() && !was_assigned {
             return false;

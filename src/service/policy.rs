@@ -13,6 +13,7 @@ mod earlier_keys;
 pub(crate) mod edits;
 mod last;
 pub(crate) mod lockout;
+mod path_variants;
 mod plan;
 mod progress;
 mod reload;
@@ -22,7 +23,6 @@ mod revival;
 mod sets;
 mod settings;
 pub(crate) mod since_backup;
-mod spellings;
 mod suspensions;
 #[cfg(test)]
 mod tests;

@@ -20,7 +20,7 @@ use protocol::response::{StoredHeader, StoredResponse};
 use sha2::{Digest, Sha256};
 use url::Url;
 
-use crate::config::{OperationSettings, RouteMatch, spelling};
+use crate::config::{OperationSettings, RouteMatch, variant};
 use crate::protocols::Protocol;
 use crate::service::naming::ClusterPolicy;
 
@@ -69,7 +69,7 @@ impl RedirectSource {
         let to = from.join(&location).ok()?;
 
         let mark = Mark { from: digest(&from), to: digest(&to) };
-        let is_same = match spelling::outline(from.path()) == spelling::outline(to.path()) {
+        let is_same = match variant::outline(from.path()) == variant::outline(to.path()) {
             true => mark.from == mark.to,
             false => self.is_served_alike(from.path(), to.path()),
         };
@@ -112,7 +112,7 @@ fn url_of(target: &str) -> Option<Url> {
 /// A digest that all spellings of a path and of its query have in common.
 fn digest(url: &Url) -> String {
     let mut text = form_urlencoded::Serializer::new(String::new());
-    text.append_key_only(&spelling::outline(url.path()));
+    text.append_key_only(&variant::outline(url.path()));
     text.extend_pairs(url.query_pairs());
     hex::encode(&Sha256::digest(text.finish())[..8])
 }

@@ -159,7 +159,7 @@ impl Backup {
         self.manifest.policy.as_ref()
     }
 
-    /// The former namings of that policy.
+    /// The previous key schemes of that policy.
     pub fn former_namings(&self) -> bytes::Bytes {
         self.manifest.namings.clone()
     }

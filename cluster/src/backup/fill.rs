@@ -92,7 +92,7 @@ impl<'a> Fill<'a> {
         self.merged.policy.as_ref()
     }
 
-    /// The former namings of [`Self::policy`].
+    /// The previous key schemes of [`Self::policy`].
     pub fn former_namings(&self) -> bytes::Bytes {
         self.merged.namings.clone()
     }

@@ -48,7 +48,7 @@ pub(crate) struct Manifest {
     pub(super) constants: Constants,
     /// The identity of the source cluster, if it is known.
     pub(super) origin: Option<Origin>,
-    /// The former namings of `policy`.
+    /// The previous key schemes of `policy`.
     pub(super) namings: Bytes,
     /// The shard sets that `policy` names records into. Empty if they are the
     /// ones that the cluster was created with.
@@ -188,9 +188,9 @@ impl Manifest {
         self.shards.retain(|id, _| ids.contains(&ShardId(*id)));
     }
 
-    /// Replaces the policy, its former namings and its shard sets if `policy` was applied later.
-    /// Versions only break ties, because they start again in a restored cluster. Under one policy,
-    /// sets only disappear.
+    /// Replaces the policy, its previous key schemes and its shard sets if `policy` was applied
+    /// later. Versions only break ties, because they start again in a restored cluster. Under one
+    /// policy, sets only disappear.
     pub(super) fn adopt_newer_policy(
         &mut self,
         policy: Option<&PolicyDocument>,

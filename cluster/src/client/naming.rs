@@ -1,4 +1,4 @@
-//! Client operations for former namings and earlier policy versions.
+//! Client operations for previous key schemes and earlier policy versions.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,7 +9,7 @@ use protocol::{Fence, RecordName};
 use super::Client;
 use crate::control::census::{CensusPage, CensusRequest};
 use crate::error::SubmitError;
-use crate::meta::{Change, FormerNamings, Meta, PolicyDocument, Refusal};
+use crate::meta::{Change, Meta, PolicyDocument, PreviousSchemes, Refusal};
 use crate::types::ShardId;
 
 impl Client {
@@ -19,14 +19,14 @@ impl Client {
         Self { inner: self.inner.clone(), qualifier: Some(qualifier) }
     }
 
-    /// The local metadata, and the former namings of its policy.
-    pub fn former_namings(&self) -> (Arc<Meta>, FormerNamings) {
+    /// The local metadata, and the previous key schemes of its policy.
+    pub fn former_namings(&self) -> (Arc<Meta>, PreviousSchemes) {
         let (metadata, namings, _) = self.naming_state();
         (metadata, namings)
     }
 
-    /// Replaces the former namings, together with `change` if there is one. Without, it is refused
-    /// if they or the policy have changed since version `base`.
+    /// Replaces the previous key schemes, together with `change` if there is one. Without, it is
+    /// refused if they or the policy have changed since version `base`.
     ///
     /// # Errors
     /// As [`Client::change`].
@@ -34,7 +34,7 @@ impl Client {
         &self,
         base: u64,
         change: Option<Change>,
-        namings: FormerNamings,
+        namings: PreviousSchemes,
         deadline: Instant,
     ) -> Result<Result<u64, Refusal>, SubmitError> {
         self.inner.control.metadata.change_namings(base, change, None, namings, deadline).await

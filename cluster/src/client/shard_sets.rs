@@ -34,8 +34,8 @@ use crate::clock;
 use crate::control::backup_pages::PageRequest;
 use crate::error::SubmitError;
 use crate::meta::{
-    Change, ChangeOutcome, FormerNamings, LayoutChange, LayoutProposal, Meta, MetaCommand,
-    MetaState, Refusal, SetError, SetPlan, SetSpec, SetUse, ShardSet,
+    Change, ChangeOutcome, LayoutChange, LayoutProposal, Meta, MetaCommand, MetaState,
+    PreviousSchemes, Refusal, SetError, SetPlan, SetSpec, SetUse, ShardSet,
 };
 use crate::types::{NodeId, ShardId};
 
@@ -58,12 +58,12 @@ impl Client {
     }
 
     /// [`Client::former_namings`] and [`Client::shard_sets`] of one metadata version.
-    pub fn naming_state(&self) -> (Arc<Meta>, FormerNamings, Arc<[ShardSet]>) {
+    pub fn naming_state(&self) -> (Arc<Meta>, PreviousSchemes, Arc<[ShardSet]>) {
         let state = self.inner.router.meta_state();
         let progress = state.summary.history.progress.clone();
         (
             state.meta.clone(),
-            FormerNamings::new(state.namings.clone(), progress),
+            PreviousSchemes::new(state.namings.clone(), progress),
             state.sets.clone(),
         )
     }
@@ -200,7 +200,7 @@ impl Client {
     pub async fn use_sets(
         &self,
         base: u64,
-        (change, namings): (Change, FormerNamings),
+        (change, namings): (Change, PreviousSchemes),
         started: &StartedSets,
         deadline: Instant,
     ) -> Result<Result<u64, Refusal>, SubmitError> {

@@ -1,4 +1,4 @@
-//! Makes metadata changes whose policy or former namings may not fit in one log entry.
+//! Makes metadata changes whose policy or previous key schemes may not fit in one log entry.
 
 use std::time::{Duration, Instant};
 
@@ -10,15 +10,16 @@ use crate::clock;
 use crate::error::SubmitError;
 use crate::meta::chunks::{CHUNKS_IN_FLIGHT, ChunkId, split, split_bytes};
 use crate::meta::{
-    Change, FORMER_NAMINGS_BYTES_MAX, FormerNamings, INLINE_POLICY_BYTES_MAX, LayoutChange,
-    LayoutProposal, MetaCommand, NamingsChange, POLICY_BYTES_MAX, Refusal,
+    Change, INLINE_POLICY_BYTES_MAX, LayoutChange, LayoutProposal, MetaCommand, NamingsChange,
+    POLICY_BYTES_MAX, PREVIOUS_SCHEMES_BYTES_MAX, PreviousSchemes, Refusal,
 };
 use crate::runtime::task;
 
 /// How long a new cluster may take to activate its feature version, and a new process to learn it.
 const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The chunks that travel with a change of the former namings. Appending one alters at most two.
+/// The chunks that travel with a change of the previous key schemes. Appending one alters at most
+/// two.
 const INLINE_CHUNKS_MAX: usize = 2;
 
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,16 +35,16 @@ impl MetadataService {
         self.propose(base, MetaCommand::ChunkedChange(change, ids), until).await
     }
 
-    /// Replaces the former namings, and makes `change` and `layout` in the same entry.
+    /// Replaces the previous key schemes, and makes `change` and `layout` in the same entry.
     pub(crate) async fn change_namings(
         &self,
         base: u64,
         change: Option<Change>,
         layout: Option<LayoutChange>,
-        FormerNamings { document, progress }: FormerNamings,
+        PreviousSchemes { document, progress }: PreviousSchemes,
         until: Instant,
     ) -> ChangeResult {
-        if document.len() > FORMER_NAMINGS_BYTES_MAX {
+        if document.len() > PREVIOUS_SCHEMES_BYTES_MAX {
             return Ok(Err(Refusal::TooLong));
         }
         let change = match change {

@@ -1,4 +1,4 @@
-//! Metadata of feature version 7: earlier policy versions, and the former namings.
+//! Metadata of feature version 7: earlier policy versions, and the previous key schemes.
 //!
 //! Both are stored as [chunks](super::chunks), so a version or a naming that differs little from
 //! its neighbours takes little space and traffic.
@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::chunks::{ChunkId, Chunks};
 use super::{Change, PolicyDocument};
 
-/// The largest [`FormerNamings::document`].
-pub const FORMER_NAMINGS_BYTES_MAX: usize = 24 << 20;
+/// The largest [`PreviousSchemes::document`].
+pub const PREVIOUS_SCHEMES_BYTES_MAX: usize = 24 << 20;
 
 /// The most earlier policy versions that are kept, and their total size. Replicas must agree on
 /// both, so changing either needs a feature version.
@@ -22,14 +22,14 @@ const POLICY_VERSIONS_BYTES_MAX: usize = 32 << 20;
 /// How earlier policies named the records that may still exist. Opaque to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct FormerNamings {
+pub struct PreviousSchemes {
     /// The namings; empty if there are none. Backups carry it.
     pub document: Bytes,
     /// A short report on the records that remain.
     pub progress: Bytes,
 }
 
-impl FormerNamings {
+impl PreviousSchemes {
     /// Pairs a document with its progress report.
     pub fn new(document: Bytes, progress: Bytes) -> Self {
         Self { document, progress }
@@ -38,7 +38,7 @@ impl FormerNamings {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
-    /// The chunks of [`FormerNamings::document`].
+    /// The chunks of [`PreviousSchemes::document`].
     pub(crate) namings: Vec<ChunkId>,
     pub(crate) progress: Bytes,
     /// The metadata version at which either last changed.
@@ -47,7 +47,7 @@ pub(crate) struct History {
     pub(crate) versions: VecDeque<(PolicyDocument, Vec<ChunkId>)>,
 }
 
-/// Replaces the former namings, atomically with a change of policy if there is one.
+/// Replaces the previous key schemes, atomically with a change of policy if there is one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NamingsChange {
     /// The change, and the chunks of its policy unless that is inline.

@@ -122,7 +122,8 @@ pub(crate) struct SetUse {
     pub(crate) survive: Survive,
 }
 
-/// A layout change, atomically with a change of the policy and its former namings if there is one.
+/// A layout change, atomically with a change of the policy and its previous key schemes if there is
+/// one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LayoutProposal {
     pub(crate) change: LayoutChange,

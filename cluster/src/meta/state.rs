@@ -41,7 +41,7 @@ pub(crate) enum MetaCommand {
     AddressChange(Change, MemberAddress),
     /// Stores constants. Only a restore replaces existing ones.
     SetConstants { constants: Constants, replace: bool },
-    /// Replaces the former namings.
+    /// Replaces the previous key schemes.
     Namings(NamingsChange),
     /// Changes shard sets, zones or healing.
     Layout(LayoutProposal),
@@ -127,7 +127,7 @@ impl From<Meta> for Summary {
 }
 
 impl Summary {
-    /// The chunks that every process needs: those of the policies and of the former namings.
+    /// The chunks that every process needs: those of the policies and of the previous key schemes.
     pub(crate) fn chunk_ids(&self) -> BTreeSet<ChunkId> {
         self.active.iter().chain(&self.renaming).chain(&self.history.namings).copied().collect()
     }

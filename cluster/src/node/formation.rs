@@ -14,7 +14,7 @@ use crate::config::NodeConfig;
 use crate::error::StartError;
 use crate::meta::placement::SLOTS;
 use crate::meta::{
-    Change, FormerNamings, Home, LayoutChange, MetaState, POLICY_BYTES_MAX, Refusal, Survive,
+    Change, Home, LayoutChange, MetaState, POLICY_BYTES_MAX, PreviousSchemes, Refusal, Survive,
 };
 use crate::types::{NodeId, ShardId};
 
@@ -129,7 +129,7 @@ async fn propose(
         None => service.change(base, change, until).await,
         Some(_) => {
             service
-                .change_namings(base, Some(change), layout, FormerNamings::default(), until)
+                .change_namings(base, Some(change), layout, PreviousSchemes::default(), until)
                 .await
         }
     };

@@ -105,7 +105,7 @@ opcodes! {
     Restore = 35,
     /// Returns the status of a former record name, or raises a shard's fence counter.
     LookUpName = 40,
-    /// Counts a shard's records of former namings.
+    /// Counts a shard's records of previous key schemes.
     Census = 41,
     /// Reads changes, records or search results from a group's leader.
     Query = 42,

@@ -15,8 +15,8 @@ pub(crate) struct Config {
     pub(crate) name: &'static str,
     /// The naming of each policy, in the order in which the policies are applied.
     pub(crate) namings: &'static [Naming],
-    /// Whether each name is in a shard set of its own. A former naming then has no boundary, and is
-    /// retired once the shard of its name is empty.
+    /// Whether each name is in a shard set of its own. A previous key scheme then has no boundary,
+    /// and is retired once the shard of its name is empty.
     pub(crate) shard_sets: bool,
     /// The maximum number of concurrent attempts.
     pub(crate) concurrency: usize,
@@ -80,7 +80,7 @@ impl Config {
 pub(crate) enum Variant {
     /// Claims look up no former name.
     NoLookup,
-    /// Claims look up only the newest former naming.
+    /// Claims look up only the newest previous key scheme.
     NewestNamingOnly,
     /// Shards accept claims of any naming.
     NoBarrier,
@@ -110,7 +110,7 @@ pub(crate) enum Variant {
     OldestGenerationWins,
     /// Hits are ordered by boundary alone, although consecutive boundaries can be equal.
     NewestWinsEqualBoundaries,
-    /// A former naming that gives the current name is skipped even if another one has a hit.
+    /// A previous key scheme that gives the current name is skipped even if another one has a hit.
     CurrentNameNeverWins,
     /// A lookup treats an expired generation as absent.
     ExpiredIsAbsent,
@@ -120,7 +120,7 @@ pub(crate) enum Variant {
     LookupDuringRestore,
     /// A restored and released record grants its key, although the backup also has its successor.
     HiddenSuccessorIgnored,
-    /// A former naming is retired although it has records.
+    /// A previous key scheme is retired although it has records.
     RetiresWithRecords,
     /// The retirement scan ignores generations from before the previous boundary.
     RetiresWithOlderRecords,
@@ -128,13 +128,13 @@ pub(crate) enum Variant {
     ScanBeforeBarrier,
     /// The retirement scan may read a shard that is being restored.
     ScanDuringRestore,
-    /// A backup omits the former namings.
+    /// A backup omits the previous key schemes.
     BackupWithoutFormerNamings,
     /// A backup succeeds although the naming changed while it was taken.
     BackupSpansChange,
     /// A restore keeps the new cluster's naming version.
     RestoreWithoutBarrier,
-    /// A restore keeps the new cluster's initial policy as a former naming.
+    /// A restore keeps the new cluster's initial policy as a previous key scheme.
     RestoreKeepsInitialNaming,
     /// Restored shards open without a quarantine.
     NoQuarantine,
@@ -198,7 +198,7 @@ pub(crate) enum Goal {
     FormerImport,
     /// A naming is activated after a rollback.
     ActivatedAfterRollback,
-    /// A former naming is retired.
+    /// A previous key scheme is retired.
     Retired,
     /// A generation from before a restore is replayed under a former name.
     RestoredReplay,

@@ -1,4 +1,4 @@
-//! Changes of naming, their rollback, and the retirement of former namings.
+//! Changes of naming, their rollback, and the retirement of previous key schemes.
 
 use protocol::Fence;
 use protocol::command::ShardCommand;
@@ -6,7 +6,7 @@ use protocol::command::ShardCommand;
 use super::config::{Config, Goal, INITIAL_POLICY, Variant};
 use super::restore::Restore;
 use super::shard::Shard;
-use super::world::{FormerNaming, Metadata, Replica, Step, World};
+use super::world::{Metadata, PreviousScheme, Replica, Step, World};
 
 /// A process that takes every shard through each phase, in any order, and then updates the
 /// metadata.
@@ -25,7 +25,7 @@ pub(crate) struct Coordinator {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Task {
     Change,
-    Retire(FormerNaming),
+    Retire(PreviousScheme),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -40,7 +40,7 @@ enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CoordinatorStep {
     Stage,
-    BeginRetirement(FormerNaming),
+    BeginRetirement(PreviousScheme),
     Barrier {
         coordinator: usize,
         shard: usize,
@@ -151,7 +151,7 @@ impl World {
     }
 
     /// Whether `replica` stores no generation that a lookup for `former` could match.
-    fn is_drained(&self, config: &Config, former: FormerNaming, replica: &Shard) -> bool {
+    fn is_drained(&self, config: &Config, former: PreviousScheme, replica: &Shard) -> bool {
         let older = self.metadata.former.iter().take_while(|it| **it != former).last();
         let ignored = older.filter(|_| config.has(Variant::RetiresWithOlderRecords));
         let mut generations = replica.entries().iter().filter_map(|entry| entry.generation());
@@ -237,7 +237,7 @@ impl World {
 
     fn activate(&mut self, config: &Config, version: u64, boundary: Fence) {
         let boundary = if config.shard_sets { Fence::from_number(u64::MAX) } else { boundary };
-        let outgoing = FormerNaming { policy: self.metadata.policy, boundary };
+        let outgoing = PreviousScheme { policy: self.metadata.policy, boundary };
         self.staged = None;
         match &self.restore {
             Restore::Closed(backup) if outgoing.policy == INITIAL_POLICY => {

@@ -13,7 +13,7 @@ use protocol::{
 
 use super::config::{Config, Goal, Name, Variant};
 use super::shard::{INDEX, Origin, Shard, record_name};
-use super::world::{FormerNaming, Metadata, Replica, Step, TICK, World};
+use super::world::{Metadata, PreviousScheme, Replica, Step, TICK, World};
 
 const LEASE: Millis = Millis::from_secs(10);
 const NO_FENCE: Fence = Fence::new(0, 0);
@@ -72,9 +72,9 @@ impl Lookups {
         self.found.iter().find(|(found, _)| *found == name).map(|(_, status)| *status)
     }
 
-    /// The former namings that have a generation for the caller, oldest first, with its ID.
-    fn hits(&self, config: &Config, caller: usize) -> Vec<(FormerNaming, Fence)> {
-        let hit = |former: &FormerNaming| {
+    /// The previous key schemes that have a generation for the caller, oldest first, with its ID.
+    fn hits(&self, config: &Config, caller: usize) -> Vec<(PreviousScheme, Fence)> {
+        let hit = |former: &PreviousScheme| {
             let status = self.status(config.name_of(former.policy, caller))?;
             Some((*former, status.generation_before(former.boundary)?))
         };

@@ -27,11 +27,11 @@ pub(crate) struct Metadata {
     /// The naming version.
     pub(crate) version: u64,
     /// Oldest first.
-    pub(crate) former: Vec<FormerNaming>,
+    pub(crate) former: Vec<PreviousScheme>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct FormerNaming {
+pub(crate) struct PreviousScheme {
     pub(crate) policy: usize,
     pub(crate) boundary: Fence,
 }

@@ -123,7 +123,7 @@ async fn locate_for(
         deadline,
     };
     let located = search.locate(Subject::Call(call)).await?;
-    // A former naming may lead to another tenant, to which that API key once belonged.
+    // A previous key scheme may lead to another tenant, to which that API key once belonged.
     if located.record.name.tenant() != Some(&*own.tenant) {
         return Err(missing(true));
     }

@@ -37,8 +37,8 @@ impl Tenants {
 
     /// Whether the request's token is left to passthrough or forward auth because it is long.
     ///
-    /// Releases up to 0.12.0 name its records after that method. Only former namings, and a cluster
-    /// that may still have such a process, do the same.
+    /// Releases up to 0.12.0 name its records after that method. Only previous key schemes, and a
+    /// cluster that may still have such a process, do the same.
     pub(super) fn delegates_long_token(&self, headers: &HeaderMap) -> bool {
         let auth = &self.shared.auth;
         auth.skips_long_tokens && auth.delegates() && has_long_token(headers)

@@ -226,7 +226,7 @@ impl Forwarder {
         // Web application firewalls often reject requests without one.
         headers.entry(USER_AGENT).or_insert(HeaderValue::from_static("oncegate"));
 
-        let case = self.spelling(head, &headers);
+        let case = self.header_case(head, &headers);
         let _permit = self.calls.acquire().await;
         match &self.transport {
             Transport::Direct(client) => client.get(headers, case, self.settings.timeout).await,
@@ -239,7 +239,7 @@ impl Forwarder {
 
     /// The client's spelling of the names whose values are the client's. It could otherwise hide
     /// one of the gateway's headers from an endpoint that compares names exactly.
-    fn spelling(&self, head: &Parts, headers: &HeaderMap) -> HeaderCase {
+    fn header_case(&self, head: &Parts, headers: &HeaderMap) -> HeaderCase {
         let listed = self.settings.from.iter().filter_map(|source| match source {
             CredentialSource::Header(name) => Some(name.as_str()),
             CredentialSource::Cookie(_) | CredentialSource::AllCookies => None,

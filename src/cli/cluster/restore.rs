@@ -221,9 +221,9 @@ fn choose_policy(
 ) -> Result<(PolicyChoice, ClusterPolicy), CliError> {
     let place = policy::place(&folder(&args.process_file.path()?));
     let (stored, _) = Policy::parse_accepted(&place, &backup.text)?;
-    let mut active = ClusterPolicy::from(stored).with_former_namings(former_namings, &place);
+    let mut active = ClusterPolicy::from(stored).with_previous_schemes(former_namings, &place);
     // These name the records, whichever policy becomes active.
-    let former = active.former.digest_keys(None).into_iter().filter_map(|(id, _)| id);
+    let former = active.previous.digest_keys(None).into_iter().filter_map(|(id, _)| id);
     former.chain(active.encryption.digest_key).for_each(|id| keys.require(id));
     let choice = match &args.policy {
         Some(file) => {

@@ -6,7 +6,7 @@ use crate::config::policy::services::Services;
 use crate::config::syntax::section::Section;
 use crate::config::{OperationSettings, Route};
 
-/// Each alias can cost a request some lookups while a former naming drains.
+/// Each alias can cost a request some lookups while a previous key scheme drains.
 const ALIASES_MAX: usize = 8;
 
 /// Reports the invalid aliases of the route `own`, and returns the others.

@@ -13,7 +13,7 @@ use crate::config::{OperationSettings, Route, parse_unlisted};
 
 const SETTING: &str = "former_names";
 
-/// Each former name can cost a request a lookup while a former naming drains.
+/// Each former name can cost a request a lookup while a previous key scheme drains.
 const NAMES_MAX: usize = 8;
 
 /// The entries of one operation's list, if it has the setting.

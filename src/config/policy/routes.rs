@@ -1,11 +1,11 @@
-//! Chooses the operation of a path, and gives the path its canonical spelling.
+//! Chooses the operation of a path, and gives the path its canonical form.
 
 use std::cell::LazyCell;
 use std::sync::Arc;
 
 use http::{HeaderMap, Method};
 
-use crate::config::route::{RequestPath, spelling};
+use crate::config::route::{RequestPath, variant};
 use crate::config::{Isolate, Mode, OperationSettings, Policy, Protect, Route, RouteMatch, Source};
 use crate::net::listener::validate::TARGET_BYTES_MAX;
 use crate::protocols::Protocol;
@@ -16,10 +16,10 @@ pub(crate) struct Routes {
     entries: Vec<Entry>,
     /// Whether two routes [cross](Route::crosses), so that the first match may not be the best.
     pub(crate) has_crossing: bool,
-    /// Whether the spellings of a path are one request. In a cluster, its naming history says so;
-    /// see `service::policy::spellings`.
+    /// Whether the variants of a path are one request. In a cluster, its naming history says so;
+    /// see `service::policy::path_variants`.
     pub(crate) merges_spellings: bool,
-    /// Whether a spelling of a more specific route wins over a catch-all that matches the path as
+    /// Whether a variant of a more specific route wins over a catch-all that matches the path as
     /// it stands. The naming history says that too.
     pub(crate) ranks_spellings: bool,
 }
@@ -40,7 +40,7 @@ impl Entry {
         self.service == other.service && self.route.crosses(&other.route)
     }
 
-    /// Its precedence among the routes that `path` is a spelling of.
+    /// Its precedence among the routes that `path` is a variant of.
     fn rank(&self, path: &str) -> impl Ord + use<> {
         let (literals, suffixes, is_fixed, length) = self.route.precedence();
         let has_slash = self.route.path().ends_with('/');
@@ -147,17 +147,17 @@ impl Policy {
         let exact = exact.filter(|_| specific.is_none());
 
         let Some(entry) = exact.or(specific).or_else(|| Routes::best(respelled, rank)) else {
-            let own = (merges && !spelling::is_plain(path)).then(|| spelling::of_unlisted(path));
+            let own = (merges && !variant::is_plain(path)).then(|| variant::of_unlisted(path));
             let own = own.filter(|it| it != path && it.len() <= TARGET_BYTES_MAX);
             let name = [method.as_str(), " ", own.as_deref().unwrap_or(path)].concat();
             return RouteMatch { path: own, ..self.of_unlisted(name) };
         };
         let (settings, is_respelled) = (&self.operations[entry.operation], exact.is_none());
-        let may_differ = is_respelled || entry.is_alias || (merges && !spelling::is_plain(path));
+        let may_differ = is_respelled || entry.is_alias || (merges && !variant::is_plain(path));
         let own = settings.route.as_ref().filter(|_| may_differ);
         let respell = |to| entry.route.respell(path, to, settings.names_by_path());
         let own = own.and_then(|to| respell(to).or_else(|| respell(&entry.route)));
-        // Another spelling must not evade what the catch-all or the defaults would demand of it.
+        // Another variant must not evade what the catch-all or the defaults would demand of it.
         let is_strict = headers.filter(|_| is_respelled).is_some_and(|headers| match outranked {
             Some(catch_all) => {
                 catch_all.may_protect(headers)

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use cluster::backup::BackupStatus;
 use cluster::meta::{
-    Change, EndedScope, FormerNamings, Meta, PlacementError, PolicyDocument, Quarantine, Refusal,
+    Change, EndedScope, Meta, PlacementError, PolicyDocument, PreviousSchemes, Quarantine, Refusal,
     ShardSet, Zones,
 };
 use cluster::{Address, Client, HealingStatus, NodeId, SubmitError};
@@ -45,8 +45,8 @@ impl Store {
         client.end_quarantine_for(scope, deadline).await
     }
 
-    pub(crate) fn naming_state(&self) -> (Arc<Meta>, FormerNamings, Arc<[ShardSet]>) {
-        let plain = || (self.meta().borrow().clone(), FormerNamings::default(), Arc::default());
+    pub(crate) fn naming_state(&self) -> (Arc<Meta>, PreviousSchemes, Arc<[ShardSet]>) {
+        let plain = || (self.meta().borrow().clone(), PreviousSchemes::default(), Arc::default());
         self.client().map_or_else(plain, Client::naming_state)
     }
 

@@ -26,7 +26,7 @@ fn encode(method: &str, text: &str, references: usize, is_compact: bool) -> Vec<
     let content = ClaimContent::Request(HttpRequest {
         route_path: None,
         framework: None,
-        spelling: Default::default(),
+        variant: Default::default(),
         parsed: None,
         method: Method::from_bytes(method.as_bytes()).unwrap(),
         target: format!("/{text}?token=secret"),

@@ -67,7 +67,7 @@ impl Call {
     ) -> Result<RouteMatch<'a>, Problem> {
         policy.disabled.check_operation(&self.operation)?;
         let active = policy.named(&self.operation);
-        let active = active.filter(|it| it.listed || policy.former.is_empty());
+        let active = active.filter(|it| it.listed || policy.previous.is_empty());
         Ok(active.unwrap_or_else(|| policy.of_stored(&self.operation)))
     }
 

@@ -1,4 +1,4 @@
-//! The callers of each entry point, and who former namings took them for.
+//! The callers of each entry point, and who previous key schemes took them for.
 
 use http::request::Parts;
 
@@ -8,7 +8,7 @@ use crate::config::policy::reserved::{ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, C
 use crate::config::{CallerKind, RouteMatch};
 use crate::problem::Problem;
 use crate::service::backend::Store;
-use crate::service::naming::schemes::{ApiKeyOwner, ClusterPolicy, NamingEnd};
+use crate::service::naming::schemes::{ApiKeyOwner, ClusterPolicy, SchemeEnd};
 
 /// Who sent a request.
 #[derive(Clone, Copy)]
@@ -26,7 +26,7 @@ pub(crate) enum Caller<'a> {
 /// An identity whose records a caller may find, up to the end of a naming.
 pub(super) struct FormerIdentity {
     pub(super) caller: Identified,
-    pub(super) end: NamingEnd,
+    pub(super) end: SchemeEnd,
     /// Whether it is that of a revoked API key.
     pub(super) is_revoked: bool,
 }
@@ -116,11 +116,11 @@ impl Caller<'_> {
             }
         };
         let current = own.map(ApiKeyOwner::from);
-        let former = active.former.owners(digest.as_ref(), current.as_ref());
+        let former = active.previous.owners(digest.as_ref(), current.as_ref());
         let former =
             former.into_iter().map(|it| (it.owner.map(Identity::from), it.end, it.is_revoked));
         let mut identities = Vec::new();
-        let owners = [(own.cloned(), NamingEnd::OPEN, false)].into_iter().chain(former);
+        let owners = [(own.cloned(), SchemeEnd::OPEN, false)].into_iter().chain(former);
         for (owner, end, is_revoked) in owners {
             let is_current = owner.as_ref() == own;
             let callers = match (*self, owner) {

@@ -1,4 +1,4 @@
-//! Runs the former namings on a request.
+//! Runs the previous key schemes on a request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use crate::config::{Mode, OperationSettings, Route, RouteMatch};
 use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::claim_input::{ClaimContent, HttpRequest};
-use crate::service::naming::schemes::{ClusterPolicy, NamingEnd};
+use crate::service::naming::schemes::{ClusterPolicy, SchemeEnd};
 
-/// A record that a former naming gives a request.
+/// A record that a previous key scheme gives a request.
 pub(super) struct Candidate {
     /// It has the current set name of its home, whichever of the home's sets stores it.
     pub(super) record: NamedRecord,
@@ -29,11 +29,11 @@ pub(super) struct Candidate {
     /// See [`Reading::is_other_path`].
     pub(super) is_other_path: bool,
     /// See [`Reading::linked_since`].
-    pub(super) linked_since: Option<NamingEnd>,
+    pub(super) linked_since: Option<SchemeEnd>,
     /// Whether a catch-all named it, although the request now has another operation.
     pub(super) is_of_catch_all: bool,
     /// The ends of the rules, the owner of the API key and the home that named it, oldest first.
-    pub(super) ends: [NamingEnd; 3],
+    pub(super) ends: [SchemeEnd; 3],
     /// Whether the API key may have got its owner only after that naming had ended. The record may
     /// then be that of the owner's previous key.
     pub(super) predates_owner: bool,
@@ -49,7 +49,7 @@ impl Candidate {
     /// The current name, for the draining sets of its home. Nothing starts in those, so they need
     /// no boundary.
     pub(super) fn current(record: NamedRecord, active: &Arc<ClusterPolicy>) -> Self {
-        let (policy, ends) = (Arc::clone(active), [NamingEnd::OPEN; 3]);
+        let (policy, ends) = (Arc::clone(active), [SchemeEnd::OPEN; 3]);
         Self {
             record,
             policy,
@@ -67,12 +67,12 @@ impl Candidate {
     }
 
     pub(super) fn is_current(&self) -> bool {
-        self.ends[0] == NamingEnd::OPEN
+        self.ends[0] == SchemeEnd::OPEN
     }
 
     /// Orders records by when the request could first find them. A record that it had before
     /// `former_names` joined another to it stays its own, since its worker may hold a grant.
-    pub(super) fn seniority(&self) -> (NamingEnd, bool, [NamingEnd; 3]) {
+    pub(super) fn seniority(&self) -> (SchemeEnd, bool, [SchemeEnd; 3]) {
         let since = self.linked_since.map_or(self.ends[0], |since| since.max(self.ends[0]));
         (since, self.linked_since.is_some(), self.ends)
     }
@@ -98,7 +98,7 @@ pub(super) async fn candidates(
 ) -> Result<Vec<Candidate>, Problem> {
     let active_route = readings(active, None, subject).into_iter().next().map(|it| it.route);
     let successor = subject.settings(active).ok();
-    let former = active.former.policies().iter().enumerate().map(Some);
+    let former = active.previous.policies().iter().enumerate().map(Some);
     let mut candidates = Vec::new();
     // The active rules name former records too, for a former owner of the API key or a former home.
     for (index, former) in former.chain([None]).map(Option::unzip) {
@@ -106,7 +106,7 @@ pub(super) async fn candidates(
         if !keys.has_any_of(index) {
             continue;
         }
-        let (policy, end) = former.map_or((active, NamingEnd::OPEN), |it| (&it.policy, it.end()));
+        let (policy, end) = former.map_or((active, SchemeEnd::OPEN), |it| (&it.policy, it.end()));
         for (position, reading) in readings(active, index, subject).iter().enumerate() {
             let route = &reading.route;
             // An operation in shadow mode has real records too, from imports and workers.
@@ -196,16 +196,16 @@ fn merged(candidates: Vec<Candidate>) -> Vec<Candidate> {
 fn with_homes<'a>(
     active: &'a ClusterPolicy,
     identities: &'a [FormerIdentity],
-    rules_end: NamingEnd,
-) -> Vec<(&'a FormerIdentity, Option<&'a str>, [NamingEnd; 3])> {
+    rules_end: SchemeEnd,
+) -> Vec<(&'a FormerIdentity, Option<&'a str>, [SchemeEnd; 3])> {
     let mut callers = Vec::new();
     for identity in identities {
         let tenant = &*identity.caller.identity.tenant;
-        let homes = [(active.home_of(tenant), NamingEnd::OPEN)].into_iter();
-        for (home, home_end) in homes.chain(active.former.homes(tenant)) {
+        let homes = [(active.home_of(tenant), SchemeEnd::OPEN)].into_iter();
+        for (home, home_end) in homes.chain(active.previous.homes(tenant)) {
             let mut ends = [rules_end, identity.end, home_end];
             ends.sort_unstable();
-            callers.extend((ends[0] != NamingEnd::OPEN).then_some((identity, home, ends)));
+            callers.extend((ends[0] != SchemeEnd::OPEN).then_some((identity, home, ends)));
         }
     }
     callers
@@ -219,7 +219,7 @@ pub(super) struct FormerKeys(BTreeMap<(Option<usize>, usize), Vec<RequestKey>>);
 impl FormerKeys {
     /// Reads the request once for each distinct set of key settings. This may parse its body.
     pub(super) fn of(active: &ClusterPolicy, subject: &Subject) -> Self {
-        let (former, mut all) = (active.former.policies(), BTreeMap::new());
+        let (former, mut all) = (active.previous.policies(), BTreeMap::new());
         let mut known: Vec<(&OperationSettings, Option<String>, Vec<RequestKey>)> = Vec::new();
         for index in (0..former.len()).map(Some).chain([None]) {
             for (position, reading) in readings(active, index, subject).iter().enumerate() {
@@ -271,7 +271,7 @@ fn keys(
 
 /// Whether a test has injected the bug of skipping this former policy.
 fn is_skipped(active: &ClusterPolicy, index: Option<usize>) -> bool {
-    let oldest = active.former.policies().len().saturating_sub(1);
+    let oldest = active.previous.policies().len().saturating_sub(1);
     (index == Some(0) && is_armed("NewestNamingSkipped"))
         || (index == Some(oldest) && is_armed("OldestNamingSkipped"))
 }

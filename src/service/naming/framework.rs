@@ -22,11 +22,11 @@ pub(crate) struct Framework {
 
 /// The target as the routes of one policy spell it.
 #[derive(Default)]
-pub(crate) struct Spellings {
-    /// The spelling of the most specific route, unless the received target has that route.
+pub(crate) struct PathVariants {
+    /// The variant of the most specific route, unless the received target has that route.
     pub(crate) listed: Option<Uri>,
     /// Spellings that may have been the listed one until a more specific route was added. A policy
-    /// change keeps a former naming for them only if the two routes resemble each other.
+    /// change keeps a previous key scheme for them only if the two routes resemble each other.
     pub(crate) outranked: Vec<Uri>,
 }
 
@@ -41,7 +41,7 @@ impl Framework {
         policy: &ClusterPolicy,
         method: &Method,
         headers: &HeaderMap,
-    ) -> Spellings {
+    ) -> PathVariants {
         let matching = |path: &str| policy.matching_request(method, path, headers);
         let route_of = |path: &str| matching(path).settings.route.as_ref();
         let received = self.received.path();
@@ -59,13 +59,13 @@ impl Framework {
         }
         all.sort_by_cached_key(|(route, path)| Reverse((route.precedence(), path.clone())));
         all.dedup();
-        let Some((best, path)) = all.first() else { return Spellings::default() };
+        let Some((best, path)) = all.first() else { return PathVariants::default() };
         let own = route_of(received).filter(|own| own.precedence() >= best.precedence());
-        // If the application vouches for a spelling, it counts as the listed one.
+        // If the application vouches for a variant, it counts as the listed one.
         let own = own.filter(|own| own != best || !matching(received).is_respelled);
         let winner: &Route = own.unwrap_or(best);
         let outranked = all.iter().filter(|(it, _)| *it != winner && !it.resembles(winner));
-        Spellings {
+        PathVariants {
             listed: self.target(path).filter(|_| own.is_none()),
             outranked: outranked.filter_map(|(_, path)| self.target(path)).collect(),
         }
@@ -101,7 +101,7 @@ impl Framework {
         self.received.path().strip_suffix(self.path.as_ref()?)
     }
 
-    /// The received path, with the canonical spelling of `route` below the root. `path` matched it.
+    /// The received path, with the canonical form of `route` below the root. `path` matched it.
     pub(crate) fn whole_path(
         &self,
         policy: &ClusterPolicy,

@@ -1,7 +1,7 @@
 //! Rejects an import whose values are not written as a request would give them.
 //!
 //! No retry would find such a record. The values are not corrected, because a worker that spells
-//! them in the same way names its records by that spelling.
+//! them in the same way names its records by that variant.
 
 use http::header::HOST;
 use http::{HeaderMap, HeaderValue};

@@ -6,7 +6,7 @@ use super::call::Call;
 use super::record::Subject;
 use crate::config::{RouteMatch, parse_unlisted};
 use crate::service::claim_input::HttpRequest;
-use crate::service::naming::schemes::{ClusterPolicy, FormerPolicy, LinkedName, NamingEnd};
+use crate::service::naming::schemes::{ClusterPolicy, LinkedName, PreviousPolicy, SchemeEnd};
 
 /// An operation that may have protected a request.
 pub(super) struct Reading<'a> {
@@ -16,7 +16,7 @@ pub(super) struct Reading<'a> {
     /// Whether it assumes that the first attempt had another path than this one.
     pub(super) is_other_path: bool,
     /// If the operation is another of the request's names, [since when](LinkedName::since).
-    pub(super) linked_since: Option<NamingEnd>,
+    pub(super) linked_since: Option<SchemeEnd>,
 }
 
 /// The readings of the request by the active policy, or by its former policy number `index`.
@@ -25,7 +25,7 @@ pub(super) fn readings<'a>(
     index: Option<usize>,
     subject: &Subject,
 ) -> Vec<Reading<'a>> {
-    let former = index.map(|index| &active.former.policies()[index]);
+    let former = index.map(|index| &active.previous.policies()[index]);
     let own = |route| Reading { route, request: None, is_other_path: false, linked_since: None };
     let mut readings = match (subject, former) {
         (Subject::Request(request), None) => vec![own(request.route(active))],
@@ -40,7 +40,7 @@ pub(super) fn readings<'a>(
 /// A former policy chose among the framework's paths itself.
 pub(super) fn of_request<'a>(
     active: &ClusterPolicy,
-    former: &'a FormerPolicy,
+    former: &'a PreviousPolicy,
     request: &HttpRequest,
 ) -> Vec<Reading<'a>> {
     let other_paths = |path: &str| {
@@ -102,7 +102,11 @@ fn add_linked<'a>(
 }
 
 /// The call may have been written for the former policy or for the active one.
-fn of_call<'a>(active: &ClusterPolicy, former: &'a FormerPolicy, call: &Call) -> Vec<Reading<'a>> {
+fn of_call<'a>(
+    active: &ClusterPolicy,
+    former: &'a PreviousPolicy,
+    call: &Call,
+) -> Vec<Reading<'a>> {
     let policy = &*former.policy;
     let reading = |route: RouteMatch<'a>, path: Option<&str>| {
         let mut request = call.request().map(|it| it.at(path.unwrap_or(it.path())));
@@ -130,15 +134,15 @@ fn of_call<'a>(active: &ClusterPolicy, former: &'a FormerPolicy, call: &Call) ->
 /// its `successor`.
 fn routed_since(
     active: &ClusterPolicy,
-    former: &FormerPolicy,
+    former: &PreviousPolicy,
     call: &Call,
     successor: &RouteMatch<'_>,
-) -> NamingEnd {
-    let lacks_route = |later: &&FormerPolicy| {
+) -> SchemeEnd {
+    let lacks_route = |later: &&PreviousPolicy| {
         let named = later.policy.named(&call.operation);
         named.is_none_or(|named| named.settings.route != successor.settings.route)
     };
-    let mut newest_first = active.former.policies().iter().take_while(|it| it.id > former.id);
+    let mut newest_first = active.previous.policies().iter().take_while(|it| it.id > former.id);
     newest_first.find(lacks_route).unwrap_or(former).end()
 }
 
@@ -146,7 +150,7 @@ fn routed_since(
 /// of it, each with that path.
 fn by_route<'a>(
     active: &ClusterPolicy,
-    former: &'a FormerPolicy,
+    former: &'a PreviousPolicy,
     call: &Call,
     successor: &RouteMatch<'_>,
 ) -> Vec<(RouteMatch<'a>, Option<String>)> {

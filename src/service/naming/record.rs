@@ -230,7 +230,7 @@ impl RequestKey {
 }
 
 impl NamedRecord {
-    /// The record of a gateway request, without regard to former namings and shard sets.
+    /// The record of a gateway request, without regard to previous key schemes and shard sets.
     ///
     /// # Errors
     ///

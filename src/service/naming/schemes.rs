@@ -6,9 +6,9 @@
 //! different record name. If it looked only there, it would find nothing and pay again.
 //!
 //! A policy change never renames a record. Instead, the cluster keeps the replaced settings as a
-//! *previous key scheme*, which the code calls a [`FormerNaming`], or *naming* for short. Every
-//! request is also named by each previous key scheme, until that scheme has no records left.
-//! `service::naming` performs those lookups. The submodules use three further terms:
+//! *previous key scheme*, which commands call a former naming. Every request is also named by each
+//! previous key scheme, until that scheme has no records left. The parent module performs those
+//! lookups. The submodules use three further terms:
 //!
 //! - The *barrier* is the step of a policy change in which every shard switches to the new scheme.
 //! - A scheme's *boundary* is the highest fence that had been granted when the scheme was replaced.
@@ -17,8 +17,9 @@
 //!
 //! # Where to find things
 //!
+//! - `cluster_policy` joins a parsed policy and this state.
 //! - `changes` decides what to keep of a replaced policy, `document` is the stored form of that,
-//!   and `former` indexes it for requests.
+//!   and `previous` indexes it for requests.
 //! - `links`, `paths` and `sets` supply the other operation names, paths and shard sets under which
 //!   a request may have a record. `isolation` hides old shared records from new credentials.
 //! - `workers` warns of changes that no previous key scheme can make safe.
@@ -29,11 +30,11 @@ mod ancestry;
 mod changes;
 mod cluster_policy;
 mod document;
-mod former;
 mod isolation;
 mod links;
 mod paths;
 mod precedents;
+mod previous;
 mod scopes;
 mod sets;
 mod tenant_moves;
@@ -44,10 +45,10 @@ mod workers;
 pub(crate) use ancestry::Ancestry;
 pub(crate) use changes::{Barrier, PolicyChange};
 pub(crate) use cluster_policy::ClusterPolicy;
-pub(crate) use document::{ApiKeyOwner, FormerNaming, FormerRules, NamingHistory, RULES_MAX};
-pub(crate) use former::{FormerNamings, FormerPolicy, NO_BOUNDARY, NamingEnd};
+pub(crate) use document::{ApiKeyOwner, PreviousRules, PreviousScheme, RULES_MAX, SchemeHistory};
 pub(crate) use links::LinkedName;
-pub(crate) use paths::FoundSpellings;
+pub(crate) use paths::FoundVariants;
 pub(crate) use precedents::{LookupReach, Precedent, Precedents};
+pub(crate) use previous::{NO_BOUNDARY, PreviousPolicy, PreviousSchemes, SchemeEnd};
 pub(crate) use sets::SetNames;
 pub(crate) use tenant_moves::{MoveTo, TenantSource};

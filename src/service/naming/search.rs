@@ -28,7 +28,7 @@ impl Search<'_> {
         keys: FormerKeys,
         mut subject: Subject,
     ) -> Found {
-        if self.policy.former.unreadable.is_some() {
+        if self.policy.previous.unreadable.is_some() {
             return Err(Problem::unavailable(
                 "this process cannot read a former naming; nothing was executed, retry later",
             ));
@@ -95,7 +95,7 @@ impl Search<'_> {
         Ok(current.map(|record| Located { record, store, subject, is_former: false }))
     }
 
-    /// Whether a guess at another spelling has found a catch-all's record of some other route. A
+    /// Whether a guess at another variant has found a catch-all's record of some other route. A
     /// catch-all has one key space for all its paths, and a client may use a key on several routes.
     async fn is_of_other_route(&self, hit: &Hit<'_>, subject: &Subject) -> Result<bool, Problem> {
         let (found, set, _) = hit;
@@ -141,7 +141,7 @@ impl Search<'_> {
         Ok(stored.is_some_and(|it| !found.record.is_bound_like(&it.print)))
     }
 
-    /// Whether the record's own policy would have kept its callers apart, had it known the spelling
+    /// Whether the record's own policy would have kept its callers apart, had it known the variant
     /// of the request's path. Nobody has then chosen to share the record.
     fn evaded_isolation(&self, found: &Candidate, subject: &Subject) -> bool {
         let is_possible =
@@ -176,11 +176,11 @@ impl Search<'_> {
         let hit = named.unwrap_or(hit);
         if let Some(request) = request {
             let sent = stored.filter(|_| is_unclear).map(|it| self.targets_in(it, hit.0, request));
-            request.spelling.is_uncertain = sent.as_ref().is_some_and(Vec::is_empty)
+            request.variant.is_uncertain = sent.as_ref().is_some_and(Vec::is_empty)
                 && stored
                     .is_some_and(|it| !Details::of(&record.name, it).path.is_some_and(is_exact));
-            request.spelling.former = [sent.unwrap_or_default(), hit.0.targets.clone()].concat();
-            request.spelling.former.dedup();
+            request.variant.former = [sent.unwrap_or_default(), hit.0.targets.clone()].concat();
+            request.variant.former.dedup();
         }
         Ok(hit)
     }
@@ -192,7 +192,7 @@ impl Search<'_> {
         targets.iter().any(|target| was_as_sent || *is_of_catch_all || *target != targets[0])
     }
 
-    /// The targets of a record's attempts that are spellings of the request's, oldest first. A
+    /// The targets of a record's attempts that are variants of the request's, oldest first. A
     /// released request keeps its derived key and its journal only under its first fingerprint.
     fn targets_in(
         &self,

@@ -14,7 +14,7 @@ use crate::service::claim_input::HttpRequest;
 use crate::service::field_key::may_be_in_body;
 use crate::service::naming::schemes::ClusterPolicy;
 
-/// How much of a request the former namings read.
+/// How much of a request the previous key schemes read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FormerInput {
     Head,
@@ -25,12 +25,12 @@ pub(crate) enum FormerInput {
     Protobuf,
 }
 
-/// What the former namings read of `request`, or `None` if its head shows that it has no key.
+/// What the previous key schemes read of `request`, or `None` if its head shows that it has no key.
 pub(crate) fn former_input(policy: &ClusterPolicy, request: &HttpRequest) -> Option<FormerInput> {
     if !matches!(request.method, Method::POST | Method::PATCH) {
         return None;
     }
-    if policy.former.unreadable.is_some() {
+    if policy.previous.unreadable.is_some() {
         let headers = &request.headers;
         let has_key =
             headers.contains_key("idempotency-key") || headers.contains_key(&FALLBACK_KEY_HEADER);
@@ -56,10 +56,10 @@ pub(crate) fn former_input(policy: &ClusterPolicy, request: &HttpRequest) -> Opt
     inputs.max()
 }
 
-/// Whether a former naming finds a key in `request`, whoever sent it.
+/// Whether a previous key scheme finds a key in `request`, whoever sent it.
 pub(crate) fn has_former_key(policy: &ClusterPolicy, request: &HttpRequest) -> bool {
     let subject = Subject::Request(request.clone()).parsing_once();
-    policy.former.unreadable.is_some() || FormerKeys::of(policy, &subject).has_former()
+    policy.previous.unreadable.is_some() || FormerKeys::of(policy, &subject).has_former()
 }
 
 /// The former operations that may have a real record of the request. Those in shadow mode have the
@@ -69,7 +69,7 @@ fn protecting<'a>(
     request: &'a HttpRequest,
 ) -> impl Iterator<Item = RouteMatch<'a>> {
     let is_enforced = |route: &RouteMatch<'_>| route.settings.mode == Mode::Enforce;
-    policy.former.policies().iter().flat_map(move |former| {
+    policy.previous.policies().iter().flat_map(move |former| {
         let routes = readings::of_request(policy, former, request).into_iter().map(|it| it.route);
         routes.filter(move |route| {
             former.policy.honours(route)

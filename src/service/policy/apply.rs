@@ -1,4 +1,4 @@
-//! Applies a new policy, and keeps what it replaces as a former naming.
+//! Applies a new policy, and keeps what it replaces as a previous key scheme.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::meta::{
-    Change, FORMER_NAMINGS_BYTES_MAX, FormerNamings, Meta, PolicyDocument, PolicyTerms, Refusal,
-    SetError, SetPlan, ShardSet,
+    Change, Meta, PREVIOUS_SCHEMES_BYTES_MAX, PolicyDocument, PolicyTerms, PreviousSchemes,
+    Refusal, SetError, SetPlan, ShardSet,
 };
 use cluster::{CensusGroup, Client, SubmitError};
 use protocol::Millis;
@@ -88,7 +88,7 @@ pub(crate) struct ApplyReport {
     pub(crate) warnings: Vec<Diagnostic>,
     /// Whether record names change.
     pub(crate) renames: bool,
-    /// The former namings after the change.
+    /// The previous key schemes after the change.
     pub(crate) former_namings: NamingProgress,
 }
 
@@ -144,15 +144,16 @@ pub(crate) enum ApplyError {
          --abandon-old-names, which also gives up renamed live keys"
     )]
     RestoredCallers(String),
-    /// The change would exceed a limit on former namings. The text says which count towards it.
+    /// The change would exceed a limit on previous key schemes. The text says which count towards
+    /// it.
     #[error(
         "at most {RULES_MAX} former namings of operations and {mebibytes} MiB of them in all can \
          drain at once; see {0} in `oncegate cluster status`, then wait for one to drain or drop \
          one with `oncegate policy abandon`, after which its keys can execute again",
-        mebibytes = FORMER_NAMINGS_BYTES_MAX >> 20
+        mebibytes = PREVIOUS_SCHEMES_BYTES_MAX >> 20
     )]
     TooManyNamings(String),
-    /// A later release stored the former namings.
+    /// A later release stored the previous key schemes.
     #[error(
         "this release cannot read the former namings; pass --abandon-old-names to drop them: {0}"
     )]
@@ -242,7 +243,7 @@ pub(crate) async fn apply(
     policy.place_homes(&update.placements);
     warnings.extend(update.from_backup.iter().flat_map(|terms| pin_meaning(&mut policy, terms)));
     if let Some(client) = backend.client() {
-        super::spellings::let_pass(client).await;
+        super::path_variants::let_pass(client).await;
     }
     latest_metadata(backend, Instant::now() + STEP).await?;
     let (mut metadata, stored, _) = backend.naming_state();
@@ -296,7 +297,7 @@ struct Steps<'a> {
     backend: &'a Store,
     client: &'a Client,
     metadata: &'a Meta,
-    stored: FormerNamings,
+    stored: PreviousSchemes,
     sets: SetPlan,
     folder: &'a Path,
 }
@@ -337,8 +338,8 @@ impl Steps<'_> {
         Ok(plan.report)
     }
 
-    /// Counts the records that the change would leave under former namings, and refuses it if some
-    /// would lose their protection.
+    /// Counts the records that the change would leave under previous key schemes, and refuses it if
+    /// some would lose their protection.
     async fn count(&self, plan: &Plan, raise: Raise) -> Result<NamingProgress, ApplyError> {
         let (change, mut unprotected) = (plan.unprotecting(), BTreeSet::new());
         let mut renamed = BTreeSet::new();
@@ -386,7 +387,7 @@ impl Steps<'_> {
         commit(backend, base, Change::Policy(next), namings).await.map(drop)
     }
 
-    /// Stores the former namings of a policy that is active already.
+    /// Stores the previous key schemes of a policy that is active already.
     async fn replace_namings(&self, plan: &Plan) -> Result<(), ApplyError> {
         let (namings, until) = (namings(plan), Instant::now() + STEP);
         if namings.document != self.stored.document {
@@ -397,12 +398,13 @@ impl Steps<'_> {
     }
 }
 
-fn namings(plan: &Plan) -> FormerNamings {
+fn namings(plan: &Plan) -> PreviousSchemes {
     let progress = plan.report.former_namings.updated(&plan.history);
-    FormerNamings::new(plan.history.encode(), progress.encode())
+    PreviousSchemes::new(plan.history.encode(), progress.encode())
 }
 
-/// Commits only the policy. The double of the unit tests has no shards, and no former namings.
+/// Commits only the policy. The double of the unit tests has no shards, and no previous key
+/// schemes.
 async fn commit_alone(
     backend: &Store,
     metadata: &Meta,

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use cluster::meta::{Change, FormerNamings, Meta, PolicyDocument, Refusal};
+use cluster::meta::{Change, Meta, PolicyDocument, PreviousSchemes, Refusal};
 use cluster::{Certainty, StartedSets};
 use futures_util::future::try_join_all;
 use protocol::command::ShardCommand;
@@ -23,7 +23,7 @@ pub(super) const PAUSE: Duration = Duration::from_millis(50);
 /// What is stored together with a policy.
 #[derive(Clone)]
 pub(super) struct Namings {
-    pub(super) former: FormerNamings,
+    pub(super) former: PreviousSchemes,
     /// `None` if the shard sets do not change.
     pub(super) sets: Option<StartedSets>,
 }
@@ -64,7 +64,7 @@ pub(super) async fn rename(
     backend: &Store,
     metadata: &Meta,
     active: PolicyDocument,
-    behind_barrier: impl Future<Output = Result<FormerNamings, ApplyError>>,
+    behind_barrier: impl Future<Output = Result<PreviousSchemes, ApplyError>>,
 ) -> Result<(), ApplyError> {
     let naming = metadata.naming() + 1;
     let staged = commit(backend, metadata.version, Change::Rename(active), None).await?;

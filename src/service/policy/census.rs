@@ -1,4 +1,4 @@
-//! Counts the records that former namings still have, and raises retention on the way.
+//! Counts the records that previous key schemes still have, and raises retention on the way.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use protocol::{Fence, Timestamp};
 use crate::config::{Mode, OperationSettings};
 use crate::service::journal;
 use crate::service::naming::ClusterPolicy;
-use crate::service::naming::schemes::{FormerNaming, FoundSpellings, NO_BOUNDARY, NamingHistory};
+use crate::service::naming::schemes::{FoundVariants, NO_BOUNDARY, PreviousScheme, SchemeHistory};
 
 /// The timeout for one page, including the retention changes in it.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,15 +28,15 @@ pub(super) enum Raise {
     All,
 }
 
-/// The records of each former naming.
+/// The records of each previous key scheme.
 pub(super) struct Census<'a> {
-    /// The policy that `history` belongs to, with its former namings attached.
+    /// The policy that `history` belongs to, with its previous key schemes attached.
     policy: &'a ClusterPolicy,
-    history: &'a NamingHistory,
+    history: &'a SchemeHistory,
     /// For each naming with rules: the entries that have records, and all its records.
     rules: HashMap<u64, (BTreeSet<String>, RecordCount)>,
     /// For each naming with rules: the unusual spellings in its records' names.
-    spellings: HashMap<u64, FoundSpellings>,
+    spellings: HashMap<u64, FoundVariants>,
     /// For the tenants of changed API keys and homes, and for `None`: the records by boundary.
     tenants: HashMap<Option<String>, BTreeMap<Fence, RecordCount>>,
     /// The latest boundary of those tenants.
@@ -58,7 +58,7 @@ impl<'a> Census<'a> {
     pub(super) async fn take(
         client: &Client,
         policy: &'a ClusterPolicy,
-        history: &'a NamingHistory,
+        history: &'a SchemeHistory,
         naming: u64,
         raise: Raise,
         mut visit: impl FnMut(&CensusGroup),
@@ -104,7 +104,7 @@ impl<'a> Census<'a> {
         Ok(census)
     }
 
-    fn new(policy: &'a ClusterPolicy, history: &'a NamingHistory) -> Self {
+    fn new(policy: &'a ClusterPolicy, history: &'a SchemeHistory) -> Self {
         let tenants = history.namings.iter().flat_map(|naming| {
             naming.tenants().into_iter().map(|it| (it.map(str::to_owned), boundary(naming)))
         });
@@ -123,7 +123,7 @@ impl<'a> Census<'a> {
 
     /// The retention that a group's records should have, if it is longer than theirs.
     fn raised(&self, group: &CensusGroup) -> Option<Retention> {
-        let raises = |it: &&FormerNaming| group.boundary <= boundary(it) && !it.raised.is_empty();
+        let raises = |it: &&PreviousScheme| group.boundary <= boundary(it) && !it.raised.is_empty();
         let namings = self.history.namings.iter().filter(raises);
         namings.clone().next().filter(|_| !group.is_shadow)?;
         let origin = self.policy.origin_of(&group.operation, group.boundary);
@@ -153,7 +153,7 @@ impl<'a> Census<'a> {
 
         // A later policy may be the only link from the records' name to the one that workers send.
         let mut names = BTreeSet::from([group.operation.clone()]);
-        let oldest_first = self.policy.former.policies().iter().rev();
+        let oldest_first = self.policy.previous.policies().iter().rev();
         for former in oldest_first.filter(|it| group.boundary <= it.boundary) {
             let needed = Vec::from_iter(names.iter().flat_map(|name| former.needed_by(name)));
             former.policy.add_linked_names(&mut names);
@@ -192,7 +192,7 @@ impl<'a> Census<'a> {
     }
 
     /// The records of a tenant, or of all, from before a naming's boundary.
-    fn of_tenant(&self, naming: &FormerNaming, tenant: Option<&str>) -> RecordCount {
+    fn of_tenant(&self, naming: &PreviousScheme, tenant: Option<&str>) -> RecordCount {
         let mut total = RecordCount::default();
         let counts = self.tenants.get(&tenant.map(str::to_owned));
         counts
@@ -203,7 +203,7 @@ impl<'a> Census<'a> {
     }
 
     /// A naming's records. If it has both rules and tenants, the larger count stands for both.
-    pub(super) fn of(&self, naming: &FormerNaming) -> RecordCount {
+    pub(super) fn of(&self, naming: &PreviousScheme) -> RecordCount {
         let (tenants, mut total) = (naming.tenants(), RecordCount::default());
         let is_any = tenants.contains(&None);
         let counted = tenants.into_iter().filter(|it| !is_any || it.is_none());
@@ -213,7 +213,7 @@ impl<'a> Census<'a> {
     }
 
     /// The history without the operations, API keys and homes that have no records left.
-    pub(super) fn remaining(&self) -> NamingHistory {
+    pub(super) fn remaining(&self) -> SchemeHistory {
         let mut history = self.history.clone();
         for (naming, counted) in history.namings.iter_mut().zip(&self.history.namings) {
             let live = self.rules.get(&naming.id).map(|(entries, _)| entries);
@@ -235,7 +235,7 @@ impl<'a> Census<'a> {
     }
 
     /// Tells each naming which unusual spellings its records have.
-    pub(super) fn note_spellings(&self, history: &mut NamingHistory) {
+    pub(super) fn note_spellings(&self, history: &mut SchemeHistory) {
         for naming in &mut history.namings {
             if let Some((rules, found)) = naming.rules.as_mut().zip(self.spellings.get(&naming.id))
             {
@@ -245,6 +245,6 @@ impl<'a> Census<'a> {
     }
 }
 
-fn boundary(naming: &FormerNaming) -> Fence {
+fn boundary(naming: &PreviousScheme) -> Fence {
     naming.boundary.unwrap_or(NO_BOUNDARY)
 }

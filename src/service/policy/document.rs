@@ -94,7 +94,7 @@ pub(crate) fn read(
     Ok((ClusterPolicy::from(policy).named_by(document.naming), warnings))
 }
 
-/// Like [`read`], without the tenants and with the former namings in `namings`.
+/// Like [`read`], without the tenants and with the previous key schemes in `namings`.
 pub(crate) fn read_rules(
     document: &PolicyDocument,
     namings: &[u8],
@@ -103,5 +103,5 @@ pub(crate) fn read_rules(
     let (file, text) = (place(folder), TenantBlocks::without_tenants(&document.text));
     let (mut policy, _) = Policy::parse_accepted(&file, &text)?;
     pin_meaning(&mut policy, &document.terms);
-    Ok(ClusterPolicy::from(policy).with_former_namings(namings, &file))
+    Ok(ClusterPolicy::from(policy).with_previous_schemes(namings, &file))
 }

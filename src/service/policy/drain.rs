@@ -1,10 +1,10 @@
-//! Runs deferred barriers, and retires former namings once their records are gone. The meta group's
-//! leader does this.
+//! Runs deferred barriers, and retires previous key schemes once their records are gone. The meta
+//! group's leader does this.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use cluster::meta::{FormerNamings, Refusal, SetPlan};
+use cluster::meta::{PreviousSchemes, Refusal, SetPlan};
 use cluster::{Client, SubmitError};
 use thiserror::Error;
 
@@ -12,10 +12,10 @@ use super::barrier::STEP;
 use super::census::{Census, Raise};
 use super::document::{is_staged, read_rules};
 use super::progress::NamingProgress;
-use super::{ApplyError, sets, spellings};
+use super::{ApplyError, path_variants, sets};
 use crate::net::offload;
 use crate::service::backend::Store;
-use crate::service::naming::schemes::NamingHistory;
+use crate::service::naming::schemes::SchemeHistory;
 
 /// The pause between rounds. It is shortest when a naming is about to expire or is new.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -39,14 +39,14 @@ pub(crate) enum DrainError {
 
 /// Runs rounds while this process leads the meta group. Paths are relative to `folder`.
 pub(crate) async fn run(client: Client, folder: PathBuf) {
-    tokio::join!(spellings::run(client.clone(), folder.clone()), run_rounds(client, folder));
+    tokio::join!(path_variants::run(client.clone(), folder.clone()), run_rounds(client, folder));
 }
 
 async fn run_rounds(client: Client, folder: PathBuf) {
     let (mut next_round, mut document) = (Instant::now(), bytes::Bytes::new());
     loop {
         tokio::time::sleep(PAUSE_MIN).await;
-        let FormerNamings { document: current, progress, .. } = client.former_namings().1;
+        let PreviousSchemes { document: current, progress, .. } = client.former_namings().1;
         let is_new = std::mem::replace(&mut document, current) != document;
         let started = Instant::now();
         // A new naming waits for one pause, in which every process loads its policy.
@@ -72,13 +72,13 @@ async fn run_rounds(client: Client, folder: PathBuf) {
 /// Runs the barrier that a revocation left out while a shard was unavailable, if there is one.
 async fn run_deferred_barrier(client: &Client) -> Result<(), ApplyError> {
     let (metadata, stored) = client.former_namings();
-    let history = decode(&stored).ok().filter(NamingHistory::awaits_barrier);
+    let history = decode(&stored).ok().filter(SchemeHistory::awaits_barrier);
     let active = metadata.policy.as_ref().filter(|policy| !is_staged(policy));
     let Some((mut history, active)) = history.zip(active) else { return Ok(()) };
     let seal = |boundary| {
         history.pass_barrier(boundary);
         let progress = NamingProgress::decode(&stored.progress).updated(&history);
-        FormerNamings::new(history.encode(), progress.encode())
+        PreviousSchemes::new(history.encode(), progress.encode())
     };
     let backend = Store::from(client.clone());
     sets::switch(&backend, client, &metadata, active.clone(), &SetPlan::default(), seal).await?;
@@ -92,8 +92,8 @@ fn until_next_expiry(progress: &NamingProgress, now_ms: u64) -> Duration {
     waits.fold(PAUSE_MAX, Duration::min)
 }
 
-/// Counts the records of each former naming, applies raised retentions, and retires what has no
-/// records left.
+/// Counts the records of each previous key scheme, applies raised retentions, and retires what has
+/// no records left.
 ///
 /// # Errors
 ///
@@ -113,7 +113,7 @@ pub(super) async fn round(client: &Client, folder: &Path) -> Result<NamingProgre
     let read = move || read_rules(active.policy.as_ref()?, &sealed, &folder).ok();
     let policy = offload::run_unqueued(bytes, read).await;
     let policy = policy.ok_or_else(|| DrainError::Unreadable("the active policy".to_owned()))?;
-    if let Some(error) = &policy.former.unreadable {
+    if let Some(error) = &policy.previous.unreadable {
         return Err(DrainError::Unreadable(error.clone()));
     }
     let naming = metadata.naming();
@@ -125,7 +125,7 @@ pub(super) async fn round(client: &Client, folder: &Path) -> Result<NamingProgre
         client.align_fences(Instant::now() + STEP).await?;
     }
     let progress = NamingProgress::counted(&remaining, &census);
-    let next = FormerNamings::new(remaining.encode(), progress.encode());
+    let next = PreviousSchemes::new(remaining.encode(), progress.encode());
     if next != stored {
         client.change_namings(metadata.version, None, next, Instant::now() + STEP).await??;
     }
@@ -135,7 +135,7 @@ pub(super) async fn round(client: &Client, folder: &Path) -> Result<NamingProgre
     Ok(progress)
 }
 
-/// Drops a former naming although it has records, whose requests may then execute again.
+/// Drops a previous key scheme although it has records, whose requests may then execute again.
 ///
 /// # Errors
 ///
@@ -150,11 +150,11 @@ pub(crate) async fn abandon(client: &Client, id: u64) -> Result<NamingProgress, 
     let position = history.namings.iter().position(|naming| naming.id == id);
     history.namings.remove(position.ok_or(DrainError::Unknown(id))?);
     let progress = NamingProgress::decode(&stored.progress).updated(&history);
-    let next = FormerNamings::new(history.encode(), progress.encode());
+    let next = PreviousSchemes::new(history.encode(), progress.encode());
     client.change_namings(metadata.version, None, next, Instant::now() + STEP).await??;
     Ok(progress)
 }
 
-fn decode(stored: &FormerNamings) -> Result<NamingHistory, DrainError> {
-    NamingHistory::decode(&stored.document).map_err(|it| DrainError::Unreadable(it.to_string()))
+fn decode(stored: &PreviousSchemes) -> Result<SchemeHistory, DrainError> {
+    SchemeHistory::decode(&stored.document).map_err(|it| DrainError::Unreadable(it.to_string()))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use bytes::Bytes;
-use cluster::meta::{FORMER_NAMINGS_BYTES_MAX, Meta, PolicyDocument};
+use cluster::meta::{Meta, PREVIOUS_SCHEMES_BYTES_MAX, PolicyDocument};
 
 use super::apply::{ApplyError, ApplyReport, PolicyUpdate};
 use super::diff::Difference;
@@ -13,7 +13,7 @@ use super::{RESTORE_AUTHOR, audit, earlier_keys, lockout};
 use crate::config::{Diagnostic, Severity};
 use crate::service::naming::ClusterPolicy;
 use crate::service::naming::schemes::{
-    Barrier, FormerNaming, NO_BOUNDARY, NamingHistory, PolicyChange, RULES_MAX,
+    Barrier, NO_BOUNDARY, PolicyChange, PreviousScheme, RULES_MAX, SchemeHistory,
 };
 
 /// What applying a policy involves.
@@ -21,8 +21,8 @@ pub(super) struct Plan {
     pub(super) report: ApplyReport,
     /// `None` if the policy is already active.
     pub(super) next: Option<PolicyDocument>,
-    /// The former namings afterwards.
-    pub(super) history: NamingHistory,
+    /// The previous key schemes afterwards.
+    pub(super) history: SchemeHistory,
     pub(super) needs_barrier: bool,
     /// Whether the policy can become active before that barrier.
     pub(super) may_defer_barrier: bool,
@@ -35,8 +35,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Compares `policy` with the active one, whose former namings are `stored`. This takes seconds
-    /// for large policies.
+    /// Compares `policy` with the active one, whose previous key schemes are `stored`. This takes
+    /// seconds for large policies.
     pub(super) fn new(
         update: PolicyUpdate,
         mut policy: ClusterPolicy,
@@ -52,9 +52,9 @@ impl Plan {
         if update.base.is_some_and(|base| base != version) {
             return Err(ApplyError::Overtaken(version));
         }
-        let is_merged = NamingHistory::is_merged(stored);
-        let is_ranked = NamingHistory::is_ranked(stored);
-        let verifies_long_tokens = NamingHistory::verifies_long_tokens(stored);
+        let is_merged = SchemeHistory::is_merged(stored);
+        let is_ranked = SchemeHistory::is_ranked(stored);
+        let verifies_long_tokens = SchemeHistory::verifies_long_tokens(stored);
         policy.follow_rules_of(stored);
         let (difference, is_same) = compare(active, &policy, &update.text);
         // A restore stores its document even if the text is the same.
@@ -62,16 +62,16 @@ impl Plan {
         let (redacted, difference) = (audit::redacted(&difference), difference.lines());
         let report =
             ApplyReport { version, difference, redacted, warnings, ..ApplyReport::default() };
-        let history = match (&update.from_backup, NamingHistory::decode(stored)) {
-            (Some(_), _) => NamingHistory::decode(&update.backup_namings.former),
+        let history = match (&update.from_backup, SchemeHistory::decode(stored)) {
+            (Some(_), _) => SchemeHistory::decode(&update.backup_namings.former),
             (None, decoded) if update.abandon_old_names && (is_active || decoded.is_err()) => {
-                let boundaries = decoded.unwrap_or_else(|_| NamingHistory {
+                let boundaries = decoded.unwrap_or_else(|_| SchemeHistory {
                     merged_at: is_merged.then_some(NO_BOUNDARY),
                     ranked_at: is_ranked.then_some(NO_BOUNDARY),
                     long_tokens_at: verifies_long_tokens.then_some(NO_BOUNDARY),
-                    ..NamingHistory::default()
+                    ..SchemeHistory::default()
                 });
-                Ok(NamingHistory { namings: Vec::new(), ..boundaries })
+                Ok(SchemeHistory { namings: Vec::new(), ..boundaries })
             }
             (None, decoded) => decoded,
         };
@@ -104,11 +104,11 @@ impl Plan {
         if !is_active {
             plan.next = Some(document(&plan.policy, update.text, update.author));
         }
-        plan.policy = plan.policy.with_former_namings(&plan.history.encode(), &file);
+        plan.policy = plan.policy.with_previous_schemes(&plan.history.encode(), &file);
         Ok(plan)
     }
 
-    /// Adds what the new policy replaces of `active` to the former namings.
+    /// Adds what the new policy replaces of `active` to the previous key schemes.
     fn keep(
         &mut self,
         active: &PolicyDocument,
@@ -116,7 +116,7 @@ impl Plan {
         update: &PolicyUpdate,
     ) -> Result<(), ApplyError> {
         let old = match read(active, &update.folder) {
-            Ok((old, _)) => old.with_former_namings(stored, &place(&update.folder)),
+            Ok((old, _)) => old.with_previous_schemes(stored, &place(&update.folder)),
             // Any key may be renamed.
             Err(_) if update.abandon_old_names => {
                 (self.needs_barrier, self.report.renames) = (true, true);
@@ -142,7 +142,7 @@ impl Plan {
         self.report.renames = self.needs_barrier && naming.renames();
         if update.abandon_old_names {
             let raised = std::mem::take(&mut naming.raised);
-            *naming = FormerNaming { id: naming.id, raised, ..FormerNaming::default() };
+            *naming = PreviousScheme { id: naming.id, raised, ..PreviousScheme::default() };
         } else if self.report.renames {
             self.check_limits(&place(&update.folder))?;
         }
@@ -150,9 +150,10 @@ impl Plan {
         Ok(())
     }
 
-    /// Refuses a change that exceeds a limit on former namings, and warns in its last quarter.
+    /// Refuses a change that exceeds a limit on previous key schemes, and warns in its last
+    /// quarter.
     fn check_limits(&mut self, file: &Path) -> Result<(), ApplyError> {
-        let is_limited = self.history.namings.last().is_some_and(FormerNaming::is_limited);
+        let is_limited = self.history.namings.last().is_some_and(PreviousScheme::is_limited);
         let count = if is_limited { self.history.rules_count() } else { 0 };
         let bytes = self.history.encode().len();
         if count > RULES_MAX {
@@ -161,14 +162,14 @@ impl Plan {
             let ids = Vec::from_iter(limited.take(count - 1).map(|naming| naming.id.to_string()));
             return Err(ApplyError::TooManyNamings(format!("the namings {}", ids.join(", "))));
         }
-        if bytes > FORMER_NAMINGS_BYTES_MAX {
+        if bytes > PREVIOUS_SCHEMES_BYTES_MAX {
             return Err(ApplyError::TooManyNamings("all namings".to_owned()));
         }
 
         let used = if count >= RULES_MAX / 4 * 3 {
             format!("{count} of the {RULES_MAX}")
-        } else if bytes >= FORMER_NAMINGS_BYTES_MAX / 4 * 3 {
-            format!("{} of the {} MiB of", bytes >> 20, FORMER_NAMINGS_BYTES_MAX >> 20)
+        } else if bytes >= PREVIOUS_SCHEMES_BYTES_MAX / 4 * 3 {
+            format!("{} of the {} MiB of", bytes >> 20, PREVIOUS_SCHEMES_BYTES_MAX >> 20)
         } else {
             return Ok(());
         };
@@ -215,7 +216,7 @@ impl Plan {
     }
 
     /// What this change keeps of the active policy.
-    pub(super) fn naming(&self) -> Option<&FormerNaming> {
+    pub(super) fn naming(&self) -> Option<&PreviousScheme> {
         self.replaced.as_ref().and(self.history.namings.last())
     }
 

@@ -1,4 +1,4 @@
-//! The report on the former namings that is replicated with them, for status and metrics.
+//! The report on the previous key schemes that is replicated with them, for status and metrics.
 
 use bytes::Bytes;
 use cluster::RecordCount;
@@ -6,17 +6,17 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::census::Census;
-use crate::service::naming::schemes::{FormerNaming, NamingHistory};
+use crate::service::naming::schemes::{PreviousScheme, SchemeHistory};
 use crate::telemetry::metrics::process::{FORMER_NAMING_RECORDS, FORMER_NAMINGS};
 
 /// The most namings that are listed for API keys and homes alone, and names listed for each.
 const LISTED_MAX: usize = 20;
 
-/// The former namings and their remaining records.
+/// The previous key schemes and their remaining records.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub(crate) struct NamingProgress {
-    /// The number of former namings, including those that are not listed.
+    /// The number of previous key schemes, including those that are not listed.
     pub(crate) count: usize,
     /// The records under any of them at the last count.
     pub(crate) records: u64,
@@ -59,13 +59,13 @@ impl NamingProgress {
     }
 
     /// Describes `history` with the counts of `census`.
-    pub(super) fn counted(history: &NamingHistory, census: &Census<'_>) -> Self {
-        let describe = |it: &FormerNaming| DrainingNaming::of(it).with(census.of(it));
+    pub(super) fn counted(history: &SchemeHistory, census: &Census<'_>) -> Self {
+        let describe = |it: &PreviousScheme| DrainingNaming::of(it).with(census.of(it));
         Self::of(history, census.total.records, describe)
     }
 
     /// Describes `history` with the counts of this report.
-    pub(super) fn updated(&self, history: &NamingHistory) -> Self {
+    pub(super) fn updated(&self, history: &SchemeHistory) -> Self {
         Self::of(history, self.records, |naming| {
             let known = self.namings.iter().find(|it| it.id == naming.id);
             let known = known.filter(|it| it.awaits_shards == naming.awaits_barrier);
@@ -74,9 +74,9 @@ impl NamingProgress {
     }
 
     fn of(
-        history: &NamingHistory,
+        history: &SchemeHistory,
         records: u64,
-        describe: impl Fn(&FormerNaming) -> DrainingNaming,
+        describe: impl Fn(&PreviousScheme) -> DrainingNaming,
     ) -> Self {
         let all: Vec<_> = history.namings.iter().filter(|naming| !naming.is_empty()).collect();
         let first_recent = all.len().saturating_sub(LISTED_MAX);
@@ -92,7 +92,7 @@ impl NamingProgress {
 }
 
 impl DrainingNaming {
-    fn of(naming: &FormerNaming) -> Self {
+    fn of(naming: &PreviousScheme) -> Self {
         let shown = |name: &str| if name.is_empty() { "*" } else { name }.to_owned();
         let operations = naming.rules.iter().flat_map(|it| it.operations.union(&it.listed));
         let tenants = naming.tenants().into_iter().map(Option::unwrap_or_default);

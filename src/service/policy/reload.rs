@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::response::Response;
-use cluster::meta::{FormerNamings, Meta, PolicyDocument};
+use cluster::meta::{Meta, PolicyDocument, PreviousSchemes};
 use futures_util::FutureExt;
 use futures_util::future::Either;
 use tokio::sync::watch;
@@ -39,13 +39,13 @@ pub(crate) async fn watch_policy(
     mut take: impl FnMut(Arc<ClusterPolicy>, u64) + Send + 'static,
 ) {
     if let Some(client) = backend.client() {
-        super::spellings::before_first_policy(client).await;
+        super::path_variants::before_first_policy(client).await;
     }
     let mut updates = backend.meta();
     let (mut loaded, mut is_incomplete) = (None, false);
     loop {
         updates.mark_unchanged();
-        let (metadata, FormerNamings { document: namings, progress, .. }, sets) =
+        let (metadata, PreviousSchemes { document: namings, progress, .. }, sets) =
             backend.naming_state();
         NamingProgress::decode(&progress).set_gauges();
         let sets = SetNames::new(&sets);
@@ -81,10 +81,10 @@ pub(crate) async fn watch_policy(
     }
 }
 
-/// Reads the active policy with its former namings.
+/// Reads the active policy with its previous key schemes.
 fn load(document: &PolicyDocument, namings: &[u8], folder: &Path) -> ClusterPolicy {
-    let policy = load_active(document, folder).with_former_namings(namings, &place(folder));
-    if let Some(error) = &policy.former.unreadable {
+    let policy = load_active(document, folder).with_previous_schemes(namings, &place(folder));
+    if let Some(error) = &policy.previous.unreadable {
         metrics::gauge!(POLICY_DEGRADED).set(1);
         tracing::error!(
             error,

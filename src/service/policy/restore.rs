@@ -151,7 +151,7 @@ impl RestorePolicy {
         let Some(client) = backend.client() else { return Ok(()) };
         let merged = async {
             latest_metadata(backend, Instant::now() + METADATA_TIMEOUT).await?;
-            Box::pin(super::spellings::merge(client, &self.install.folder, Raise::None)).await
+            Box::pin(super::path_variants::merge(client, &self.install.folder, Raise::None)).await
         };
         merged.await.map_err(RestoreError::Backup)
     }

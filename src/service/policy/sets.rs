@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use cluster::meta::{
-    FormerNamings, Meta, PolicyDocument, Refusal, SetPlan, SetSpec, SetState, ShardSet,
+    Meta, PolicyDocument, PreviousSchemes, Refusal, SetPlan, SetSpec, SetState, ShardSet,
 };
 use cluster::{Client, SubmitError};
 use protocol::Fence;
@@ -92,14 +92,14 @@ pub(crate) async fn reshard(
 }
 
 /// Activates `next` and the planned sets behind a barrier. `namings` gets its boundary, and returns
-/// the former namings.
+/// the previous key schemes.
 pub(super) async fn switch(
     backend: &Store,
     client: &Client,
     metadata: &Meta,
     next: PolicyDocument,
     sets: &SetPlan,
-    namings: impl FnOnce(Fence) -> FormerNamings,
+    namings: impl FnOnce(Fence) -> PreviousSchemes,
 ) -> Result<(), ApplyError> {
     // Claims on all shards wait for the barrier, so it must not wait for an unavailable shard.
     let check_shards = || client.align_fences(Instant::now() + STEP);

@@ -157,7 +157,7 @@ pub(super) async fn with_precedents(
 }
 
 /// Refuses a change after which retries that the backup lacks would not be recognized. Those have
-/// no record, so a former naming cannot find them. Revoking an API key is never refused.
+/// no record, so a previous key scheme cannot find them. Revoking an API key is never refused.
 pub(super) async fn refuse_loss(
     store: &Store,
     active: &PolicyDocument,

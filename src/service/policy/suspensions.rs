@@ -1,7 +1,8 @@
 //! Keeps resuming suspended when a handler's requests go to an operation with another name.
 //!
-//! The cluster notes under an operation's name that its handler keeps no journal. The former naming
-//! could lead to that note, but it retires with its last record, so the change copies the note.
+//! The cluster notes under an operation's name that its handler keeps no journal. The previous key
+//! scheme could lead to that note, but it retires with its last record, so the change copies the
+//! note.
 
 use std::sync::Arc;
 use std::time::Instant;

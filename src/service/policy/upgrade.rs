@@ -48,7 +48,7 @@ fn newer_values(policy: &ClusterPolicy) -> impl Iterator<Item = (&'static str, u
         (
             REQUEST_CONTEXT,
             "for long tokens in a backup of 0.13.0",
-            policy.former.long_tokens_at.is_some(),
+            policy.previous.long_tokens_at.is_some(),
         ),
         (
             REQUEST_CONTEXT,

@@ -192,7 +192,8 @@ impl Worker<'_> {
         generation: &Generation,
     ) -> Option<ReleasePolicy> {
         let (release, (reach, drain)) = self.target.settings.release.zip(self.target.precedent)?;
-        // The lost cluster may have sent the request of a former naming under the active one too.
+        // The lost cluster may have sent the request of a previous key scheme under the active one
+        // too.
         let stored = generation.operation.clone().or_else(|| name.parts()?.0.operation)?;
         let origin = self.policy.origin_of(&stored, generation.named_at());
         let (own, active) = (origin.of_record(&stored), self.policy.of_stored(&stored));

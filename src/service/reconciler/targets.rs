@@ -43,7 +43,7 @@ pub(in crate::service) struct Targets {
 impl PartialEq for Targets {
     fn eq(&self, other: &Self) -> bool {
         let former = |it: &Self| {
-            let policies = it.policy.iter().flat_map(|policy| policy.former.policies());
+            let policies = it.policy.iter().flat_map(|policy| policy.previous.policies());
             Vec::from_iter(policies.map(|former| former.id))
         };
         // The policy also says which callers share their keys, and that is part of its naming.
@@ -71,7 +71,7 @@ impl Target {
 impl Targets {
     pub(in crate::service) fn new(policy: &Arc<ClusterPolicy>) -> Self {
         // The unreadable settings may decide who the callers are, or which key is forwarded.
-        if policy.disabled.all_operations() || policy.former.unreadable.is_some() {
+        if policy.disabled.all_operations() || policy.previous.unreadable.is_some() {
             return Self::default();
         }
         let all: Vec<_> = policy.listed().filter_map(|it| Target::new(policy, it)).collect();
@@ -93,7 +93,7 @@ impl Targets {
     /// relates a record to a policy.
     pub(super) fn of_record(&self, name: &RecordName, generation: &Generation) -> Option<usize> {
         let operation = generation.operation.clone().or_else(|| name.parts()?.0.operation)?;
-        let Some(policy) = self.policy.as_ref().filter(|it| !it.former.policies().is_empty())
+        let Some(policy) = self.policy.as_ref().filter(|it| !it.previous.policies().is_empty())
         else {
             return self.positions.get(&operation).copied();
         };

@@ -161,7 +161,7 @@ impl Stored {
                 content,
                 route_path: None,
                 framework: None,
-                spelling: Default::default(),
+                variant: Default::default(),
                 parsed: None,
             }),
             upstream_key: Some(self.forwarded),

@@ -40,7 +40,7 @@ fn listed(name: &str, more: &str) -> String {
     with(&format!("[[operation]]\nmatch = 'POST /orders'\nname = '{name}'\n{more}\n"))
 }
 
-/// Starts a cluster that has an encryption key, and waits until it keeps former namings.
+/// Starts a cluster that has an encryption key, and waits until it keeps previous key schemes.
 pub(crate) async fn start(nodes: usize, policy: &str, upstream: &Upstream) -> Cluster {
     let setup = Setup::new(policy.to_owned(), upstream.address);
     start_prepared(Setup { nodes, gateway: ENCRYPTION.to_owned(), ..setup }.prepare(), &[]).await

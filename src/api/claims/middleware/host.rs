@@ -84,7 +84,7 @@ pub(super) async fn select(
 ) -> Result<Option<Interpretation>, Problem> {
     let is_named_by_host = || {
         names_by_host(&api.policy)
-            || api.policy.former.policies().iter().any(|it| names_by_host(&it.policy))
+            || api.policy.previous.policies().iter().any(|it| names_by_host(&it.policy))
     };
     if request_host(&incoming.head.headers).is_empty() {
         if is_named_by_host() {

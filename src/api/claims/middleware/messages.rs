@@ -161,7 +161,7 @@ impl Handle {
         service: &Identity,
     ) -> Result<Self, Problem> {
         let is_own = |tenant: &str| {
-            let former = || policy.former.owners(None, Some(&service.into()));
+            let former = || policy.previous.owners(None, Some(&service.into()));
             *service.tenant == *tenant
                 || former().iter().filter_map(|it| it.owner).any(|it| it.tenant == tenant)
         };

@@ -19,7 +19,7 @@ use crate::api::claims::Call;
 use crate::gateway::embedded::Incoming;
 use crate::net::listener::escape_target;
 use crate::problem::Problem;
-use crate::service::naming::{Framework, Spellings};
+use crate::service::naming::{Framework, PathVariants};
 
 /// How the application routes the request.
 #[derive(Clone, Deserialize, IntoParams)]
@@ -72,7 +72,7 @@ impl Routing {
         let path = path.map(|it| decoded(&it, &incoming.head.uri).unwrap_or(it));
         let (head, received) = (&incoming.head, incoming.head.uri.clone());
         let framework = Arc::new(Framework { received, path, ignore_case, ignore_trailing_slash });
-        let Spellings { listed, outranked } =
+        let PathVariants { listed, outranked } =
             framework.spellings(&api.policy, &head.method, &head.headers);
         Arc::make_mut(incoming).framework = Some(Arc::clone(&framework));
         let (preferred, mut others) = match listed {

@@ -14,7 +14,7 @@ use crate::problem::Problem;
 use crate::service::claim::ClaimBuilder;
 use crate::service::claim_input::ClaimContent;
 use crate::service::journal::Proof;
-use crate::service::naming::schemes::{NamingHistory, PolicyChange, Precedents};
+use crate::service::naming::schemes::{PolicyChange, Precedents, SchemeHistory};
 use crate::service::naming::{Call, Caller, ClusterPolicy, Located, Search, Subject};
 
 const FILE: &str = "policy.toml";
@@ -25,7 +25,7 @@ pub(crate) struct Worker {
     pub(crate) policy: Arc<ClusterPolicy>,
     pub(crate) identity: Identity,
     document: PolicyDocument,
-    history: NamingHistory,
+    history: SchemeHistory,
 }
 
 fn parse(text: &str) -> ClusterPolicy {
@@ -45,16 +45,16 @@ impl Worker {
             policy: parse(policy).into(),
             identity: Identity { tenant: "a".into(), credential: "one".into() },
             document: PolicyDocument { text: policy.into(), version: 1, ..Default::default() },
-            history: NamingHistory::default(),
+            history: SchemeHistory::default(),
         }
     }
 
-    /// Activates a policy, and keeps the former naming as a cluster would.
+    /// Activates a policy, and keeps the previous key scheme as a cluster would.
     pub(crate) fn apply(&mut self, text: &str) {
         let new = parse(text);
         PolicyChange { old: &self.policy, new: &new }.record(&self.document, &mut self.history);
         self.history.seal(self.backend.with_shard(|it| it.machine.last_fence()));
-        self.policy = new.with_former_namings(&self.history.encode(), Path::new(FILE)).into();
+        self.policy = new.with_previous_schemes(&self.history.encode(), Path::new(FILE)).into();
         self.document.text = text.into();
         self.document.version += 1;
     }

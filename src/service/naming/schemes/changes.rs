@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use cluster::meta::PolicyDocument;
 
 use super::document::{ApiKeyChange, HomeChange};
-use super::{ApiKeyOwner, ClusterPolicy, FormerNaming, FormerRules, NamingHistory};
+use super::{ApiKeyOwner, ClusterPolicy, PreviousRules, PreviousScheme, SchemeHistory};
 use crate::auth::tenant::identifies_alike;
 use crate::config::{
     FALLBACK_KEY_HEADER, ForwardTenant, Mode, OperationSettings, Protect, Route, RouteMatch,
@@ -48,9 +48,9 @@ impl PolicyChange<'_> {
     ///
     /// A barrier needs every shard. A change that only revokes API keys never requires one in
     /// advance, so that a key can be revoked while a shard is unavailable.
-    pub(crate) fn record(&self, document: &PolicyDocument, history: &mut NamingHistory) -> Barrier {
+    pub(crate) fn record(&self, document: &PolicyDocument, history: &mut SchemeHistory) -> Barrier {
         let returned = self.link_returning_keys(history);
-        let naming = FormerNaming {
+        let naming = PreviousScheme {
             id: history.next_id(document),
             rules: self.rules(&document.text),
             api_keys: self.api_keys(),
@@ -117,7 +117,7 @@ impl PolicyChange<'_> {
 
     /// Returns what to keep of the old policy, whose source is `text`. Returns `None` if the change
     /// affects record names at most through API keys and homes, which are kept separately.
-    fn rules(&self, text: &str) -> Option<FormerRules> {
+    fn rules(&self, text: &str) -> Option<PreviousRules> {
         let (old, new) = (self.old, self.new);
         let is_same_everywhere = identifies_alike(old, new)
             && old.services == new.services
@@ -162,11 +162,11 @@ impl PolicyChange<'_> {
         let listed = names.cloned().chain(routes);
         let is_separate = has_unlisted && !operations.contains("");
         let listed: BTreeSet<_> = listed.filter(|_| is_separate).collect();
-        (!operations.is_empty() || !listed.is_empty()).then(|| FormerRules {
+        (!operations.is_empty() || !listed.is_empty()).then(|| PreviousRules {
             operations,
             listed,
             only_lists,
-            ..FormerRules::of(old, text)
+            ..PreviousRules::of(old, text)
         })
     }
 
@@ -189,7 +189,7 @@ impl PolicyChange<'_> {
             .collect();
         // An added API key has no records, unless an earlier policy accepted it as an unknown
         // credential through passthrough or forward auth.
-        let former = self.old.former.policies().iter().map(|it| &*it.policy);
+        let former = self.old.previous.policies().iter().map(|it| &*it.policy);
         let delegated: BTreeSet<_> =
             former.chain([self.old]).filter_map(delegated_tenant).collect();
         if let Some(first) = delegated.first() {
@@ -208,7 +208,7 @@ impl PolicyChange<'_> {
     /// Finds the API keys that an earlier change removed and the new policy lists again, and
     /// rewrites each removal in `history` as a move to the key's new owner. Returns whether any of
     /// these keys now has a different owner than before its removal.
-    fn link_returning_keys(&self, history: &mut NamingHistory) -> bool {
+    fn link_returning_keys(&self, history: &mut SchemeHistory) -> bool {
         let mut keys =
             history.namings.iter_mut().flat_map(|naming| &mut naming.api_keys).peekable();
         if keys.peek().is_none() {
@@ -251,7 +251,7 @@ impl PolicyChange<'_> {
     }
 }
 
-impl FormerRules {
+impl PreviousRules {
     /// Returns the rules of `policy`, whose source is `text`, with an empty list of operations.
     fn of(policy: &ClusterPolicy, text: &str) -> Self {
         Self {
@@ -265,7 +265,7 @@ impl FormerRules {
     }
 }
 
-impl NamingHistory {
+impl SchemeHistory {
     /// Returns the replaced policy's version, or a higher number if that is needed to keep the IDs
     /// increasing.
     fn next_id(&self, replaced: &PolicyDocument) -> u64 {
@@ -282,12 +282,12 @@ impl NamingHistory {
         document: &PolicyDocument,
     ) {
         let operations = policy.with_unlisted().map(|it| it.name.clone()).collect();
-        let rules = FormerRules::of(policy, &document.text);
-        let rules = Some(FormerRules { operations, ..rules });
-        self.namings.push(FormerNaming {
+        let rules = PreviousRules::of(policy, &document.text);
+        let rules = Some(PreviousRules { operations, ..rules });
+        self.namings.push(PreviousScheme {
             id: self.next_id(document),
             rules,
-            ..FormerNaming::default()
+            ..PreviousScheme::default()
         });
     }
 }

@@ -8,7 +8,7 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use super::{FormerNamings, Precedents, SetNames};
+use super::{Precedents, PreviousSchemes, SetNames};
 use crate::auth::tenant::Tenants;
 use crate::config::Policy;
 
@@ -19,7 +19,7 @@ pub(crate) struct ClusterPolicy {
     /// The version of the key scheme.
     pub(super) naming: u64,
     /// How earlier policies named the records that may still exist.
-    pub(crate) former: Arc<FormerNamings>,
+    pub(crate) previous: Arc<PreviousSchemes>,
     /// The shard sets of its homes.
     pub(crate) sets: SetNames,
     /// After a restore, how each operation compares with the policies since the backup.
@@ -44,8 +44,8 @@ impl ClusterPolicy {
 
     /// Identifies callers as this policy does, and as those that it has replaced did.
     pub(crate) fn authenticator(&self) -> Tenants {
-        let replaced = self.former.policies().iter().map(|former| &former.policy.parsed);
-        Tenants::new(&self.parsed, replaced, self.former.suspended_keys.clone())
+        let replaced = self.previous.policies().iter().map(|former| &former.policy.parsed);
+        Tenants::new(&self.parsed, replaced, self.previous.suspended_keys.clone())
     }
 }
 
@@ -55,7 +55,7 @@ impl From<Policy> for ClusterPolicy {
         Self {
             parsed,
             naming: 0,
-            former: Arc::default(),
+            previous: Arc::default(),
             sets: SetNames::default(),
             precedents: Precedents::default(),
         }

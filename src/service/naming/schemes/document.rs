@@ -2,7 +2,7 @@
 //!
 //! A retry can arrive at any process, long after a policy change, or even after a restore. The
 //! replaced settings are therefore kept in one JSON document, which the cluster replicates and
-//! backups include. Each change adds one [`FormerNaming`].
+//! backups include. Each change adds one [`PreviousScheme`].
 //!
 //! For example, renaming `payouts` stores the old policy's text, with `payouts` as the operation
 //! that may still have records. Moving an API key to another tenant stores only the key's digest
@@ -18,16 +18,16 @@ use serde::{Deserialize, Serialize};
 
 use super::isolation::Isolation;
 
-/// The maximum number of previous key schemes with [`FormerRules`], each of which can add a lookup
-/// to every request. A tenant's changed home, a changed API key or a newly listed route adds a
-/// lookup only to the requests that it affects, so those changes do not count.
+/// The maximum number of previous key schemes with [`PreviousRules`], each of which can add a
+/// lookup to every request. A tenant's changed home, a changed API key or a newly listed route adds
+/// a lookup only to the requests that it affects, so those changes do not count.
 pub(crate) const RULES_MAX: usize = 16;
 
 /// The previous key schemes, and when the rules for path variants and long tokens changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct NamingHistory {
+pub(crate) struct SchemeHistory {
     /// Oldest first.
-    pub(crate) namings: Vec<FormerNaming>,
+    pub(crate) namings: Vec<PreviousScheme>,
     /// The boundary after which all variants of a path, such as `/pay` and `/pay/`, count as the
     /// same request. `None` if the cluster has not switched to that rule.
     pub(crate) merged_at: Option<Fence>,
@@ -58,12 +58,12 @@ enum Document<T> {
 
 /// A previous key scheme: the settings that one policy change replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FormerNaming {
+pub(crate) struct PreviousScheme {
     /// The replaced policy's version, or a higher number if a restore has reused that version.
     pub(crate) id: u64,
     /// The replaced policy, unless the change affected names only through API keys and homes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) rules: Option<FormerRules>,
+    pub(crate) rules: Option<PreviousRules>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) api_keys: Vec<ApiKeyChange>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -83,7 +83,7 @@ pub(crate) struct FormerNaming {
 
 /// A replaced policy, and the operations whose records it named differently than the next policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FormerRules {
+pub(crate) struct PreviousRules {
     /// The policy's source text. Its tenants are ignored, and usually left out.
     pub(crate) text: String,
     /// Whether `{*name}` in a route matched the whole rest of the path.
@@ -154,7 +154,7 @@ pub(crate) struct HomeChange {
     pub(super) before: Option<String>,
 }
 
-impl NamingHistory {
+impl SchemeHistory {
     /// Parses a stored document. Empty bytes stand for an empty history.
     ///
     /// # Errors
@@ -241,7 +241,7 @@ impl NamingHistory {
     }
 }
 
-impl FormerNaming {
+impl PreviousScheme {
     pub(crate) fn is_empty(&self) -> bool {
         !self.renames() && self.raised.is_empty()
     }

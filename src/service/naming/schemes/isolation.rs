@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::changes::{owned, owners};
 use super::precedents::may_overlap;
-use super::{ApiKeyOwner, ClusterPolicy, NamingHistory, PolicyChange};
+use super::{ApiKeyOwner, ClusterPolicy, PolicyChange, SchemeHistory};
 use crate::config::{Isolate, OperationSettings, Route};
 
 /// The credentials that were added after one previous key scheme was replaced.
@@ -58,7 +58,7 @@ impl Isolation {
 impl PolicyChange<'_> {
     /// Updates the [`Isolation`] of every scheme in `history`, whose last entry must be this
     /// change.
-    pub(super) fn record_isolation(&self, history: &mut NamingHistory) {
+    pub(super) fn record_isolation(&self, history: &mut SchemeHistory) {
         if history.namings.iter().all(|naming| naming.rules.is_none()) {
             return;
         }
@@ -81,13 +81,13 @@ impl PolicyChange<'_> {
     }
 
     /// Returns the credentials that this change adds to tenants which may already have records.
-    fn added_credentials(&self, history: &NamingHistory) -> Vec<ApiKeyOwner> {
+    fn added_credentials(&self, history: &SchemeHistory) -> Vec<ApiKeyOwner> {
         let [before, after] =
             [self.old, self.new].map(|it| BTreeSet::from_iter(owners(it).into_values()));
         let mut tenants: HashSet<_> = history.namings.iter().flat_map(|it| it.tenants()).collect();
         tenants.extend(self.old.tenants.iter().map(|it| Some(&*it.name)));
         let mut policies =
-            self.old.former.policies().iter().map(|it| &*it.policy).chain([self.old]);
+            self.old.previous.policies().iter().map(|it| &*it.policy).chain([self.old]);
         // If a policy has admitted callers without an API key, assume that any tenant has records.
         let is_any = policies.any(|it| {
             let is_external = it.auth.jwt.is_some() || it.auth.trusted_header.is_some();

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ClusterPolicy, FormerPolicy, NamingEnd, PolicyChange};
+use super::{ClusterPolicy, PolicyChange, PreviousPolicy, SchemeEnd};
 use crate::config::{OperationSettings, RouteMatch};
 
 /// A second name under which a replaced policy may have stored an operation's records.
@@ -19,7 +19,7 @@ use crate::config::{OperationSettings, RouteMatch};
 pub(crate) struct LinkedName {
     pub(crate) name: String,
     /// The end of the last key scheme under which the two names were separate operations.
-    pub(crate) since: NamingEnd,
+    pub(crate) since: SchemeEnd,
 }
 
 impl ClusterPolicy {
@@ -30,13 +30,13 @@ impl ClusterPolicy {
 
     /// Returns the names that the policies after `former` have linked to `name`, directly or
     /// through other names. The name that was linked earliest comes first.
-    pub(crate) fn linked_names(&self, name: &str, former: &FormerPolicy) -> Vec<LinkedName> {
-        let replaced = self.former.policies().iter().take_while(|it| it.id >= former.id);
+    pub(crate) fn linked_names(&self, name: &str, former: &PreviousPolicy) -> Vec<LinkedName> {
+        let replaced = self.previous.policies().iter().take_while(|it| it.id >= former.id);
         let changes = self.with_former().zip(replaced);
 
         // Walk from the newest policy to the oldest. A request must find every record that it would
         // have found under the previous policy, so each name found so far brings in its own links.
-        let mut links = BTreeMap::<String, NamingEnd>::new();
+        let mut links = BTreeMap::<String, SchemeEnd>::new();
         for (policy, replaced) in changes.filter(|(it, _)| !it.by_former_name.is_empty()) {
             let own = (name.to_owned(), replaced.end());
             for (known, since) in links.clone().into_iter().chain([own]) {
@@ -63,7 +63,7 @@ impl ClusterPolicy {
     /// the listed operation that it leads to in this policy.
     pub(super) fn declared_successor(&self, name: &str) -> Option<RouteMatch<'_>> {
         let mut name = name.to_owned();
-        for former in self.former.policies().iter().rev() {
+        for former in self.previous.policies().iter().rev() {
             name = former.policy.current_name(&name).into_owned();
         }
         self.named(&name).filter(|route| route.listed)

@@ -2,21 +2,21 @@
 //!
 //! A record's name can include the request's path, and a retry may use a different path than the
 //! first attempt did. Suppose that an earlier release stored `POST /Pay/7/` under exactly that
-//! path. Today, that path is a variant (a *spelling* in the code) of the route `POST /pay/{id}`. A
-//! retry to `/pay/7` must find the old record, or the payment runs again. The same is true if the
-//! first attempt used an alias, or a route that the operation has since left.
+//! path. Today, that path is a variant of the route `POST /pay/{id}`. A retry to `/pay/7` must find
+//! the old record, or the payment runs again. The same is true if the first attempt used an alias,
+//! or a route that the operation has since left.
 //!
 //! A path has too many variants to try them all. A request tries the usual ones, such as the path
 //! with a trailing slash. The census collects the unusual ones that records really have, in
-//! [`FoundSpellings`], and a request tries those too.
+//! [`FoundVariants`], and a request tries those too.
 
 use std::collections::BTreeSet;
 
 use http::Method;
 
-use super::former::FormerPolicy;
-use super::{ClusterPolicy, FormerRules, PolicyChange};
-use crate::config::{OperationSettings, RequestPath, Route, RouteMatch, parse_unlisted, spelling};
+use super::previous::PreviousPolicy;
+use super::{ClusterPolicy, PolicyChange, PreviousRules};
+use crate::config::{OperationSettings, RequestPath, Route, RouteMatch, parse_unlisted, variant};
 
 /// The maximum number of patterns, and of unusual variants, that are tried for one path in one
 /// previous key scheme.
@@ -31,7 +31,7 @@ const ROOT_SEGMENTS_MAX: usize = 16;
 /// uses the same variant.
 const SPELLINGS_BYTES_MAX: usize = 32 << 10;
 
-impl FormerPolicy {
+impl PreviousPolicy {
     /// Returns the paths, besides `sent`, at which the first attempt of a request may have arrived
     /// under this replaced policy.
     pub(crate) fn other_paths(
@@ -53,7 +53,7 @@ impl FormerPolicy {
         for path in [canonical.to_owned()].into_iter().chain(aliases) {
             paths.push(path.clone());
             if !self.policy.routes.merges_spellings {
-                paths.extend(spelling::usual(&path).filter(is_same));
+                paths.extend(variant::usual(&path).filter(is_same));
             }
             if route.listed && active.routes.ranks_spellings && !self.policy.routes.ranks_spellings
             {
@@ -62,16 +62,16 @@ impl FormerPolicy {
             }
             let patterns = self.patterns_of(method);
             for pattern in patterns
-                .filter(|it| spelling::fill(it, &path).is_some_and(|it| is_same(&it)))
+                .filter(|it| variant::fill(it, &path).is_some_and(|it| is_same(&it)))
                 .take(LOOKUPS_MAX)
             {
                 paths.extend(
-                    spelling::usual(&path)
-                        .filter_map(|it| spelling::fill(pattern, &it))
+                    variant::usual(&path)
+                        .filter_map(|it| variant::fill(pattern, &it))
                         .filter(is_same),
                 );
             }
-            let unusual = self.spellings.get(&spelling::outline(&path)).into_iter().flatten();
+            let unusual = self.spellings.get(&variant::outline(&path)).into_iter().flatten();
             paths.extend(unusual.filter(|it| is_same(it)).take(LOOKUPS_MAX).cloned());
         }
         // The operation may also have had a different route, under its own name or a linked one.
@@ -119,9 +119,9 @@ impl FormerPolicy {
 }
 
 /// The path variants that the census has found in the records of one previous key scheme.
-/// [`FormerPolicy::other_paths`] needs them to find those records.
+/// [`PreviousPolicy::other_paths`] needs them to find those records.
 #[derive(Default)]
-pub(crate) struct FoundSpellings {
+pub(crate) struct FoundVariants {
     /// Variants of listed routes, with `{}` for each parameter, such as `POST /Pay/{}/`.
     patterns: BoundedSet,
     /// Whole paths that neither a usual variant nor a pattern produces.
@@ -143,10 +143,10 @@ impl BoundedSet {
     }
 }
 
-impl FoundSpellings {
+impl FoundVariants {
     /// Notes the path variant in a record's `operation` name, if `former` stored the record as an
     /// unlisted route. One pattern covers any number of records.
-    pub(crate) fn add(&mut self, former: &FormerPolicy, active: &ClusterPolicy, operation: &str) {
+    pub(crate) fn add(&mut self, former: &PreviousPolicy, active: &ClusterPolicy, operation: &str) {
         let stored = former.policy.of_record(operation);
         let unlisted = parse_unlisted(stored.name_in_policy()).filter(|_| !stored.listed);
         let Some((method, path)) = unlisted else { return };
@@ -166,14 +166,14 @@ impl FoundSpellings {
         if let Some(pattern) = &pattern {
             self.patterns.insert(&format!("{method} {pattern}"));
         }
-        let filled = |usual: &str| spelling::fill(pattern.as_ref()?, usual);
-        if spelling::usual(canonical).all(|it| filled(&it).unwrap_or(it) != path) {
+        let filled = |usual: &str| variant::fill(pattern.as_ref()?, usual);
+        if variant::usual(canonical).all(|it| filled(&it).unwrap_or(it) != path) {
             self.paths.insert(path);
         }
     }
 
     /// Replaces the variants in `rules` with the ones that were found.
-    pub(crate) fn note_in(&self, rules: &mut FormerRules) {
+    pub(crate) fn note_in(&self, rules: &mut PreviousRules) {
         rules.spellings.clone_from(&self.paths.texts);
         rules.patterns.clone_from(&self.patterns.texts);
     }

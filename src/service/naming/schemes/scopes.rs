@@ -12,7 +12,7 @@ use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, SESSION_PREFIX};
 impl ClusterPolicy {
     /// This policy, and then those that it has replaced and whose records may remain.
     pub(crate) fn with_former(&self) -> impl Iterator<Item = &Self> {
-        [self].into_iter().chain(self.former.policies().iter().map(|former| &*former.policy))
+        [self].into_iter().chain(self.previous.policies().iter().map(|former| &*former.policy))
     }
 
     /// Up to `limit` scopes of the active and the former policies, for one tenant and one operation
@@ -51,7 +51,7 @@ impl ClusterPolicy {
         }
         credentials.dedup_by_key(|credential| route.key_space(credential));
 
-        let homes = self.former.homes(tenant).map(|(home, _)| home).chain([self.home_of(tenant)]);
+        let homes = self.previous.homes(tenant).map(|(home, _)| home).chain([self.home_of(tenant)]);
         let mut scopes = Vec::new();
         for set in homes.flat_map(|home| self.sets.all(self.sets.of_home(home))) {
             for credential in &credentials {

@@ -26,10 +26,10 @@ fn tenant(name: &str, credential: &str, keys: &str) -> String {
 }
 
 /// Applies the policies in order. Returns the history, and whether the last change has a barrier.
-fn history(texts: &[&str]) -> (NamingHistory, bool) {
-    let (mut history, mut needs_barrier) = (NamingHistory::default(), false);
+fn history(texts: &[&str]) -> (SchemeHistory, bool) {
+    let (mut history, mut needs_barrier) = (SchemeHistory::default(), false);
     for (pair, version) in texts.windows(2).zip(1..) {
-        let old = policy(pair[0]).with_former_namings(&history.encode(), Path::new(FILE));
+        let old = policy(pair[0]).with_previous_schemes(&history.encode(), Path::new(FILE));
         let document = PolicyDocument { text: pair[0].to_owned(), version, ..Default::default() };
         let change = PolicyChange { old: &old, new: &policy(pair[1]) };
         needs_barrier = change.record(&document, &mut history) != Barrier::Unneeded;
@@ -38,17 +38,17 @@ fn history(texts: &[&str]) -> (NamingHistory, bool) {
     (history, needs_barrier)
 }
 
-/// The last policy, with its former namings.
+/// The last policy, with its previous key schemes.
 fn active(texts: &[&str]) -> ClusterPolicy {
     let text = texts.last().unwrap();
-    policy(text).with_former_namings(&history(texts).0.encode(), Path::new(FILE))
+    policy(text).with_previous_schemes(&history(texts).0.encode(), Path::new(FILE))
 }
 
-/// Those of the `operations` for whose records the change keeps a former naming.
+/// Those of the `operations` for whose records the change keeps a previous key scheme.
 fn kept<'a>(before: &str, after: &str, operations: &[&'a str]) -> Vec<&'a str> {
     let active = active(&[before, after]);
     let is_kept = |name: &&str| {
-        let mut former = active.former.policies().iter();
+        let mut former = active.previous.policies().iter();
         former.any(|it| !it.needed_by(name).is_empty())
     };
     operations.iter().copied().filter(is_kept).collect()
@@ -118,7 +118,7 @@ fn only_changes_that_do_more_than_list_routes_count_towards_the_limit() {
         (format!("[defaults]\nscope = 'account'\n{before}{inside}"), 1),
         (inside.clone(), 1),
     ] {
-        let stored = NamingHistory::decode(&history(&[&before, &after]).0.encode()).unwrap();
+        let stored = SchemeHistory::decode(&history(&[&before, &after]).0.encode()).unwrap();
         assert_eq!((stored.namings.len(), stored.rules_count()), (1, expected), "{after}");
     }
 }
@@ -201,7 +201,7 @@ fn rotated_api_key_inherits_the_former_names_of_its_credential() {
     let active = active(&steps.each_ref().map(String::as_str));
     let current = ApiKeyOwner { tenant: "b".to_owned(), credential: "web".to_owned() };
     let owners = |digest: u8, current| {
-        let owners = active.former.owners(Some(&[digest; 32]), current).into_iter();
+        let owners = active.previous.owners(Some(&[digest; 32]), current).into_iter();
         Vec::from_iter(owners.map(|it| (it.owner.unwrap().tenant.as_str(), it.is_revoked)))
     };
     assert_eq!(owners(0xcc, Some(&current)), [("a", false)]);
@@ -213,7 +213,7 @@ fn a_day_of_new_api_keys_under_passthrough_stays_within_the_limits() {
     let passthrough = "[auth.passthrough]\ntenant = 'app'\ncredentials = 'stable'\n";
     let (one, _) = history(&[passthrough, &(passthrough.to_owned() + &tenant("a", "web", "a"))]);
     assert_eq!((one.rules_count(), one.namings[0].api_keys.len()), (0, 1));
-    assert!(one.encode().len() * 24 * 60 < cluster::meta::FORMER_NAMINGS_BYTES_MAX / 10);
+    assert!(one.encode().len() * 24 * 60 < cluster::meta::PREVIOUS_SCHEMES_BYTES_MAX / 10);
 }
 
 #[test]
@@ -221,13 +221,13 @@ fn former_policy_is_stored_without_its_tenants() {
     let before = tenant("a", "web", "a") + &operation("POST /a", "name = 'a'");
     let (history, _) = history(&[&before, &tenant("a", "web", "a")]);
     assert!(!history.namings[0].rules.as_ref().unwrap().text.contains("tenant"));
-    assert_eq!(NamingHistory::decode(&history.encode()).unwrap(), history);
+    assert_eq!(SchemeHistory::decode(&history.encode()).unwrap(), history);
 }
 
 #[test]
 fn document_of_a_later_release_fails_closed() {
-    let policy = policy("").with_former_namings(br#"{"3":[]}"#, Path::new(FILE));
-    assert!(policy.former.unreadable.is_some() && !policy.former.is_empty());
+    let policy = policy("").with_previous_schemes(br#"{"3":[]}"#, Path::new(FILE));
+    assert!(policy.previous.unreadable.is_some() && !policy.previous.is_empty());
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn swapped_api_keys_inherit_nothing_from_each_other() {
     let active = active(&steps.each_ref().map(String::as_str));
     let current = ApiKeyOwner { tenant: "x".to_owned(), credential: "web".to_owned() };
     for digest in [Some(&[0xaa; 32]), None] {
-        let found = active.former.owners(digest, Some(&current)).into_iter();
+        let found = active.previous.owners(digest, Some(&current)).into_iter();
         assert_eq!(Vec::from_iter(found.map(|it| it.owner.unwrap().tenant.as_str())), ["y", "x"]);
     }
 }
@@ -266,7 +266,7 @@ fn new_credential_is_excluded_only_where_it_has_always_been_isolated() {
     };
     let steps = [step("1", [false; 2]), step("2", [true, false]), step("2", [true; 2])];
     let active = active(&steps.each_ref().map(String::as_str));
-    let oldest = &active.former.policies()[1].isolation;
+    let oldest = &active.previous.policies()[1].isolation;
     let excludes = |name| oldest.excludes("t", "2", active.of_record(name).settings);
     assert_eq!(["POST /a", "POST /b"].map(excludes), [true, false]);
 }
@@ -290,7 +290,7 @@ fn barrier_is_deferrable_only_if_a_revocation_renames_nothing_else() {
         (tenant("a", "web", "b") + &operation("POST /a", ""), Barrier::Required),
     ] {
         let change = PolicyChange { old: &old, new: &policy(&format!("{after}{passthrough}")) };
-        let barrier = change.record(&PolicyDocument::default(), &mut NamingHistory::default());
+        let barrier = change.record(&PolicyDocument::default(), &mut SchemeHistory::default());
         assert_eq!(barrier, expected, "{after}");
     }
 }
@@ -337,9 +337,10 @@ fn only_the_scheme_before_the_upgrade_leaves_long_tokens_to_passthrough() {
                 jwks_url = 'https://id.example/keys'\n\
                 [auth.passthrough]\ntenant = 'app'\ncredentials = 'rotating'\n";
     let document = PolicyDocument { text: text.to_owned(), version: 1, ..Default::default() };
-    let load = |it: &NamingHistory| policy(text).with_former_namings(&it.encode(), Path::new(FILE));
+    let load =
+        |it: &SchemeHistory| policy(text).with_previous_schemes(&it.encode(), Path::new(FILE));
     let passed = Some(NO_BOUNDARY);
-    let mut history = NamingHistory { merged_at: passed, ranked_at: passed, ..Default::default() };
+    let mut history = SchemeHistory { merged_at: passed, ranked_at: passed, ..Default::default() };
 
     history.keep_every_operation(&load(&history), &document);
     history.long_tokens_at = passed;
@@ -347,7 +348,7 @@ fn only_the_scheme_before_the_upgrade_leaves_long_tokens_to_passthrough() {
 
     let active = load(&history);
     assert!(!active.auth.skips_long_tokens);
-    let former = active.former.policies().iter();
+    let former = active.previous.policies().iter();
     let are_alike = Vec::from_iter(former.map(|it| identifies_alike(&it.policy, &active)));
     assert_eq!(are_alike, [true, false]);
 }
@@ -355,7 +356,7 @@ fn only_the_scheme_before_the_upgrade_leaves_long_tokens_to_passthrough() {
 #[test]
 fn one_pattern_finds_any_number_of_respelled_records() {
     let text = operation("POST /pay/{id}:capture", "") + &operation("POST /refund/{id}", "");
-    let mut history = NamingHistory::default();
+    let mut history = SchemeHistory::default();
     let mut old = policy(&text);
     old.routes.merges_spellings = false;
     old.routes.ranks_spellings = false;
@@ -363,16 +364,16 @@ fn one_pattern_finds_any_number_of_respelled_records() {
     history.keep_every_operation(&old, &document);
     history.merged_at = Some(NO_BOUNDARY);
     let load =
-        |it: &NamingHistory| policy(&text).with_former_namings(&it.encode(), Path::new(FILE));
-    let (active, mut found) = (load(&history), FoundSpellings::default());
+        |it: &SchemeHistory| policy(&text).with_previous_schemes(&it.encode(), Path::new(FILE));
+    let (active, mut found) = (load(&history), FoundVariants::default());
     for id in 0..3000 {
-        found.add(&active.former.policies()[0], &active, &format!("POST //Pay/{id}:Capture/"));
+        found.add(&active.previous.policies()[0], &active, &format!("POST //Pay/{id}:Capture/"));
     }
-    found.add(&active.former.policies()[0], &active, "POST /root/v1/PAY/%61:capture");
+    found.add(&active.previous.policies()[0], &active, "POST /root/v1/PAY/%61:capture");
     found.note_in(history.namings[0].rules.as_mut().unwrap());
 
     let active = load(&history);
-    let former = &active.former.policies()[0];
+    let former = &active.previous.policies()[0];
     let paths = former.other_paths(&active, None, &http::Method::POST, "/pay/2999:capture");
     assert!(paths.contains(&"//Pay/2999:Capture/".to_owned()), "{paths:?}");
     let below_root = former.other_paths(&active, None, &http::Method::POST, "/pay/a:capture");

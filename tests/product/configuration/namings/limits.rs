@@ -1,4 +1,4 @@
-//! Which changes use up the former namings.
+//! Which changes use up the previous key schemes.
 
 use super::{apply, listed, start};
 use crate::support::http::Order;

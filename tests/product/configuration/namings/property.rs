@@ -103,8 +103,8 @@ impl Run {
         }
     }
 
-    /// Sends the requests that no former naming may affect: those without a key, and those of other
-    /// callers with an API key that has always been isolated.
+    /// Sends the requests that no previous key scheme may affect: those without a key, and those of
+    /// other callers with an API key that has always been isolated.
     async fn unrelated_requests(&mut self, world: &World) {
         let settings = &self.log.last().unwrap().0;
         if !settings.has_natural_keys() {

@@ -126,7 +126,7 @@ fn job_under_two_names_is_warned_of_until_they_are_declared() {
                 assert_eq!((count, &*rules), expected, "{after}");
             }
 
-            // Only 16 former namings can drain at once.
+            // Only 16 previous key schemes can drain at once.
             let abandoned = cluster.apply(0, &with(""), true).await;
             assert_eq!(abandoned.status, 200);
             assert_eq!(cluster.apply(0, &with(""), true).await.status, 200);

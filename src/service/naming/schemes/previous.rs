@@ -5,8 +5,8 @@
 //! `transfers`. To name a retry as its first attempt was named, a process needs the API key's
 //! previous owner and the replaced policy.
 //!
-//! Parsing the stored document for each request would be slow, so [`FormerNamings`] is built when a
-//! policy is loaded. This file also answers the reverse question: given the operation name in an
+//! Parsing the stored document for each request would be slow, so [`PreviousSchemes`] is built when
+//! a policy is loaded. This file also answers the reverse question: given the operation name in an
 //! old record, which settings apply to that record now?
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -17,11 +17,11 @@ use protocol::Fence;
 
 use super::document::ApiKeyChange;
 use super::isolation::Isolation;
-use super::{ApiKeyOwner, ClusterPolicy, FormerNaming, FormerRules, NamingHistory};
+use super::{ApiKeyOwner, ClusterPolicy, PreviousRules, PreviousScheme, SchemeHistory};
 use crate::config::keyring::KeyId;
 use crate::config::policy::lookup::is_custom_name;
 use crate::config::policy::reserved::CALLER_PREFIX;
-use crate::config::{Policy, RequestPath, Route, RouteMatch, parse_unlisted, spelling};
+use crate::config::{Policy, RequestPath, Route, RouteMatch, parse_unlisted, variant};
 
 /// The boundary of the active key scheme, and of a previous scheme whose boundary is not known yet.
 /// No generation ID is higher, so a lookup with this boundary accepts every record.
@@ -32,23 +32,23 @@ pub(crate) const NO_BOUNDARY: Fence = Fence::from_number(u64::MAX);
 /// The boundary alone cannot order schemes, because two boundaries are equal if no key was granted
 /// between the two changes. The scheme's ID breaks that tie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct NamingEnd {
+pub(crate) struct SchemeEnd {
     pub(crate) boundary: Fence,
     id: u64,
 }
 
-impl NamingEnd {
+impl SchemeEnd {
     /// The end of the active key scheme, which is later than every other end.
     pub(crate) const OPEN: Self = Self { boundary: NO_BOUNDARY, id: u64::MAX };
 }
 
 /// All previous key schemes of a policy.
 #[derive(Debug, Default)]
-pub(crate) struct FormerNamings {
+pub(crate) struct PreviousSchemes {
     /// The replaced policies, newest first.
-    policies: Vec<FormerPolicy>,
+    policies: Vec<PreviousPolicy>,
     /// The changes of API keys, newest first.
-    keys: Vec<(NamingEnd, ApiKeyChange)>,
+    keys: Vec<(SchemeEnd, ApiKeyChange)>,
     /// For each API key, the indexes of its changes in `keys`.
     keys_by_digest: HashMap<[u8; 32], Vec<usize>>,
     /// For each credential, the indexes of the changes in `keys` that moved an API key to it.
@@ -57,12 +57,12 @@ pub(crate) struct FormerNamings {
     /// identify are refused until then.
     pub(crate) suspended_keys: HashSet<[u8; 32]>,
     /// The previous homes of each tenant. `None` stands for a time without a home.
-    homes: HashMap<String, Vec<(Option<String>, NamingEnd)>>,
-    /// See [`NamingHistory::merged_at`].
+    homes: HashMap<String, Vec<(Option<String>, SchemeEnd)>>,
+    /// See [`SchemeHistory::merged_at`].
     pub(crate) merged_at: Option<Fence>,
-    /// See [`NamingHistory::ranked_at`].
+    /// See [`SchemeHistory::ranked_at`].
     pub(crate) ranked_at: Option<Fence>,
-    /// See [`NamingHistory::long_tokens_at`].
+    /// See [`SchemeHistory::long_tokens_at`].
     pub(crate) long_tokens_at: Option<Fence>,
     /// The error, if a previous key scheme could not be loaded. Any key might then have a record
     /// that cannot be found, so no key may be treated as new.
@@ -71,45 +71,45 @@ pub(crate) struct FormerNamings {
 
 /// A replaced policy, which is used only to name requests.
 #[derive(Debug)]
-pub(crate) struct FormerPolicy {
-    /// The ID of its [`FormerNaming`].
+pub(crate) struct PreviousPolicy {
+    /// The ID of its [`PreviousScheme`].
     pub(crate) id: u64,
     pub(crate) policy: Arc<ClusterPolicy>,
     pub(crate) boundary: Fence,
     pub(crate) isolation: Isolation,
-    /// See [`FormerRules::operations`].
+    /// See [`PreviousRules::operations`].
     operations: BTreeSet<String>,
-    /// The entries of [`FormerRules::listed`], each with its parsed form if it is a route.
+    /// The entries of [`PreviousRules::listed`], each with its parsed form if it is a route.
     listed: Vec<(String, Option<Route>)>,
-    /// The paths of [`FormerRules::spellings`], grouped by their outline, which is a text that all
-    /// variants of a path have in common.
+    /// The paths of [`PreviousRules::spellings`], grouped by their outline, which is a text that
+    /// all variants of a path have in common.
     pub(super) spellings: HashMap<String, Vec<String>>,
-    /// See [`FormerRules::patterns`].
+    /// See [`PreviousRules::patterns`].
     pub(super) patterns: BTreeSet<String>,
 }
 
 /// The credential that an API key belonged to under a previous key scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FormerOwner<'a> {
+pub(crate) struct PreviousOwner<'a> {
     /// `None` if the policy did not list the key.
     pub(crate) owner: Option<&'a ApiKeyOwner>,
-    pub(crate) end: NamingEnd,
+    pub(crate) end: SchemeEnd,
     /// Whether the key has been revoked since.
     pub(crate) is_revoked: bool,
 }
 
-impl FormerNamings {
+impl PreviousSchemes {
     fn load(document: &[u8], active: &ClusterPolicy, file: &Path) -> Result<Self, String> {
-        let history = NamingHistory::decode(document).map_err(|error| error.to_string())?;
-        let NamingHistory { namings, merged_at, ranked_at, long_tokens_at } = history;
+        let history = SchemeHistory::decode(document).map_err(|error| error.to_string())?;
+        let SchemeHistory { namings, merged_at, ranked_at, long_tokens_at } = history;
         let mut former = Self { merged_at, ranked_at, long_tokens_at, ..Self::default() };
         for naming in namings.into_iter().rev() {
-            let FormerNaming { id, rules, api_keys, homes, raised: _, boundary, awaits_barrier } =
+            let PreviousScheme { id, rules, api_keys, homes, raised: _, boundary, awaits_barrier } =
                 naming;
             let boundary = boundary.unwrap_or(NO_BOUNDARY);
-            let end = NamingEnd { boundary, id };
+            let end = SchemeEnd { boundary, id };
             if let Some(rules) = rules {
-                former.policies.push(FormerPolicy::load(id, boundary, rules, active, file)?);
+                former.policies.push(PreviousPolicy::load(id, boundary, rules, active, file)?);
             }
             for key in api_keys {
                 let index = former.keys.len();
@@ -136,7 +136,7 @@ impl FormerNamings {
     }
 
     /// The replaced policies, newest first.
-    pub(crate) fn policies(&self) -> &[FormerPolicy] {
+    pub(crate) fn policies(&self) -> &[PreviousPolicy] {
         &self.policies
     }
 
@@ -168,7 +168,7 @@ impl FormerNamings {
     }
 
     /// Returns the previous homes of `tenant`, each with the end of the scheme that used it.
-    pub(crate) fn homes(&self, tenant: &str) -> impl Iterator<Item = (Option<&str>, NamingEnd)> {
+    pub(crate) fn homes(&self, tenant: &str) -> impl Iterator<Item = (Option<&str>, SchemeEnd)> {
         self.homes.get(tenant).into_iter().flatten().map(|(home, at)| (home.as_deref(), *at))
     }
 
@@ -182,9 +182,9 @@ impl FormerNamings {
         &self,
         digest: Option<&[u8; 32]>,
         current: Option<&ApiKeyOwner>,
-    ) -> Vec<FormerOwner<'_>> {
+    ) -> Vec<PreviousOwner<'_>> {
         let own = digest.and_then(|it| self.keys_by_digest.get(it)).map_or(&[][..], Vec::as_slice);
-        let inherited = self.predecessors(current, NamingEnd::OPEN, own);
+        let inherited = self.predecessors(current, SchemeEnd::OPEN, own);
         // A lower index is a newer change, and each step leads to an older one. Taking the lowest
         // index first therefore walks backwards in time, and terminates.
         let mut pending: BTreeSet<_> = inherited.map(|index| (index, false)).collect();
@@ -194,7 +194,7 @@ impl FormerNamings {
         while let Some((index, is_revoked)) = pending.pop_first() {
             let (end, key) = &self.keys[index];
             let (owner, is_revoked) = (key.before.as_ref(), is_revoked || key.is_revoked);
-            owners.push(FormerOwner { owner, end: *end, is_revoked });
+            owners.push(PreviousOwner { owner, end: *end, is_revoked });
             pending.extend(self.predecessors(owner, *end, own).map(|it| (it, is_revoked)));
         }
         owners
@@ -209,7 +209,7 @@ impl FormerNamings {
     fn predecessors(
         &self,
         owner: Option<&ApiKeyOwner>,
-        at: NamingEnd,
+        at: SchemeEnd,
         own: &[usize],
     ) -> impl Iterator<Item = usize> {
         let own = own.iter().map(|index| &self.keys[*index]);
@@ -234,22 +234,23 @@ impl FormerNamings {
     }
 }
 
-impl FormerPolicy {
-    pub(crate) fn end(&self) -> NamingEnd {
-        NamingEnd { boundary: self.boundary, id: self.id }
+impl PreviousPolicy {
+    pub(crate) fn end(&self) -> SchemeEnd {
+        SchemeEnd { boundary: self.boundary, id: self.id }
     }
 
     fn load(
         id: u64,
         boundary: Fence,
-        rules: FormerRules,
+        rules: PreviousRules,
         active: &ClusterPolicy,
         file: &Path,
     ) -> Result<Self, String> {
-        let FormerRules { text, rest_routes, operations, listed, isolation, patterns, .. } = rules;
+        let PreviousRules { text, rest_routes, operations, listed, isolation, patterns, .. } =
+            rules;
         let mut spellings = HashMap::<_, Vec<_>>::new();
         for path in rules.spellings {
-            spellings.entry(spelling::outline(&path)).or_default().push(path);
+            spellings.entry(variant::outline(&path)).or_default().push(path);
         }
         let parsed = Policy::parse_accepted(file, &text);
         let (parsed, _) = parsed.map_err(|error| format!("former naming {id}: {error}"))?;
@@ -271,8 +272,8 @@ impl FormerPolicy {
         Ok(Self { id, policy, boundary, isolation, operations, listed, spellings, patterns })
     }
 
-    /// Returns the entries of [`FormerRules::operations`] and [`FormerRules::listed`] that a record
-    /// with this operation name may need. The census drops the entries that no record needs.
+    /// Returns the entries of [`PreviousRules::operations`] and [`PreviousRules::listed`] that a
+    /// record with this operation name may need. The census drops the entries that no record needs.
     ///
     /// If this release cannot interpret the name, the record may need any of the entries.
     pub(crate) fn needed_by(&self, operation: &str) -> Vec<&str> {
@@ -291,7 +292,7 @@ impl FormerPolicy {
         routes.iter().chain([&route]).filter_map(|it| self.kept_for(it)).collect()
     }
 
-    /// Returns the entry of [`FormerRules::operations`] or [`FormerRules::listed`] that covers
+    /// Returns the entry of [`PreviousRules::operations`] or [`PreviousRules::listed`] that covers
     /// `route`, which was matched under this replaced policy. `None` means that the scheme is not
     /// kept for that route.
     pub(crate) fn kept_for(&self, route: &RouteMatch<'_>) -> Option<&str> {
@@ -311,19 +312,19 @@ impl FormerPolicy {
 impl ClusterPolicy {
     /// Adopts the rules for path variants and long tokens that the stored `document` has reached.
     pub(crate) fn follow_rules_of(&mut self, document: &[u8]) {
-        self.routes.merges_spellings = NamingHistory::is_merged(document);
-        self.routes.ranks_spellings = NamingHistory::is_ranked(document);
-        self.auth.skips_long_tokens = !NamingHistory::verifies_long_tokens(document);
+        self.routes.merges_spellings = SchemeHistory::is_merged(document);
+        self.routes.ranks_spellings = SchemeHistory::is_ranked(document);
+        self.auth.skips_long_tokens = !SchemeHistory::verifies_long_tokens(document);
     }
 
     /// Attaches the previous key schemes that are stored in `document`. File paths in the replaced
     /// policies are resolved as if those policies were in `file`.
-    pub(crate) fn with_former_namings(mut self, document: &[u8], file: &Path) -> Self {
+    pub(crate) fn with_previous_schemes(mut self, document: &[u8], file: &Path) -> Self {
         self.follow_rules_of(document);
-        let former = FormerNamings::load(document, &self, file).unwrap_or_else(|error| {
-            FormerNamings { unreadable: Some(error), ..Default::default() }
+        let former = PreviousSchemes::load(document, &self, file).unwrap_or_else(|error| {
+            PreviousSchemes { unreadable: Some(error), ..Default::default() }
         });
-        Self { former: Arc::new(former), ..self }
+        Self { previous: Arc::new(former), ..self }
     }
 
     /// Returns the operation of this policy that takes over the requests of `route`, which was
@@ -355,7 +356,7 @@ impl ClusterPolicy {
     /// that succeeded it. Without such a successor, they are the replaced policy's own settings.
     pub(crate) fn of_stored<'a>(&'a self, name: &str) -> RouteMatch<'a> {
         let active = self.of_record(name);
-        let former = self.former.policies.iter().filter(|_| !active.listed).find_map(|former| {
+        let former = self.previous.policies.iter().filter(|_| !active.listed).find_map(|former| {
             Some(former.policy.of_record(name))
                 .filter(|it| it.listed && former.kept_for(it).is_some())
         });
@@ -384,9 +385,9 @@ impl ClusterPolicy {
     /// Returns the policy under which `generation` started, if that policy named the records of
     /// `operation` differently than this one does. Otherwise returns this policy.
     pub(crate) fn origin_of(&self, operation: &str, generation: Fence) -> &Self {
-        let started = |it: &&FormerPolicy| {
+        let started = |it: &&PreviousPolicy| {
             generation <= it.boundary && it.kept_for(&it.policy.of_record(operation)).is_some()
         };
-        self.former.policies.iter().rev().find(started).map_or(self, |it| &it.policy)
+        self.previous.policies.iter().rev().find(started).map_or(self, |it| &it.policy)
     }
 }

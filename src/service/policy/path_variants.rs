@@ -3,8 +3,7 @@
 //! A record's name can include its request's path and its caller, and the rules for both have
 //! changed:
 //!
-//! - Feature version 9 makes the variants (*spellings*) of a path one request, such as `/pay/` and
-//!   `/pay`.
+//! - Feature version 9 makes the variants of a path one request, such as `/pay/` and `/pay`.
 //! - Version 10 gives a variant of a listed route to that route, and not to a catch-all.
 //! - Version 18 verifies long JWTs, which otherwise go to passthrough or forward auth.
 //!
@@ -28,7 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use cluster::features::{OLDEST, REQUEST_CONTEXT};
-use cluster::meta::FormerNamings;
+use cluster::meta::PreviousSchemes;
 use cluster::{CensusGroup, Client};
 use protocol::Millis;
 
@@ -39,7 +38,7 @@ use super::document::{is_staged, place, read_rules};
 use super::progress::NamingProgress;
 use crate::net::offload;
 use crate::service::backend::Store;
-use crate::service::naming::schemes::{NO_BOUNDARY, NamingHistory};
+use crate::service::naming::schemes::{NO_BOUNDARY, SchemeHistory};
 
 /// The longest pause after a failed attempt.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -50,8 +49,8 @@ const NEW_CLUSTER: Millis = Millis::from_secs(120);
 fn is_due(client: &Client) -> bool {
     let (metadata, stored) = client.former_namings();
     let is_current = match client.feature_version() {
-        REQUEST_CONTEXT.. => NamingHistory::verifies_long_tokens(&stored.document),
-        OLDEST.. => NamingHistory::is_ranked(&stored.document),
+        REQUEST_CONTEXT.. => SchemeHistory::verifies_long_tokens(&stored.document),
+        OLDEST.. => SchemeHistory::is_ranked(&stored.document),
         _ => true,
     };
     !is_current && metadata.policy.as_ref().is_some_and(|it| !is_staged(it))
@@ -61,7 +60,7 @@ fn is_due(client: &Client) -> bool {
 pub(super) async fn run(client: Client, folder: PathBuf) {
     let (mut updates, mut pause) = (client.meta(), PAUSE);
     loop {
-        if NamingHistory::verifies_long_tokens(&client.former_namings().1.document) {
+        if SchemeHistory::verifies_long_tokens(&client.former_namings().1.document) {
             // The restore of an older backup makes it due again.
             let Ok(()) = updates.changed().await else { return };
             continue;
@@ -84,7 +83,7 @@ pub(super) async fn before_first_policy(client: &Client) {
         let (metadata, stored) = client.former_namings();
         let first = metadata.policy.as_ref().filter(|it| it.version == 1);
         first.is_some_and(|it| store.wall().since(it.at) < NEW_CLUSTER)
-            && !NamingHistory::is_merged(&stored.document)
+            && !SchemeHistory::is_merged(&stored.document)
             && store.features().waiting_for().is_empty()
     };
     while is_forming() && Instant::now() < until {
@@ -105,7 +104,7 @@ pub(super) async fn let_pass(client: &Client) {
 pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Result<(), ApplyError> {
     let (metadata, stored) = client.former_namings();
     let Some(active) = metadata.policy.as_ref().filter(|_| is_due(client)) else { return Ok(()) };
-    let mut planned = NamingHistory::decode(&stored.document)
+    let mut planned = SchemeHistory::decode(&stored.document)
         .map_err(|error| ApplyError::UnreadableNamings(error.to_string()))?;
     let earlier = planned.clone();
     let verifies = client.feature_version() >= REQUEST_CONTEXT;
@@ -121,7 +120,7 @@ pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Resul
         planned.merged_at.get_or_insert(NO_BOUNDARY);
         planned.ranked_at = Some(NO_BOUNDARY);
         planned.long_tokens_at = verifies.then_some(NO_BOUNDARY);
-        Ok((policy.with_former_namings(&planned.encode(), &place(&folder)), planned))
+        Ok((policy.with_previous_schemes(&planned.encode(), &place(&folder)), planned))
     });
     let (policy, planned) = plan.await.map_err(ApplyError::Unreadable)?;
     let has_records = AtomicBool::new(false);
@@ -129,7 +128,7 @@ pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Resul
         let visit = |_: &CensusGroup| has_records.store(true, Ordering::Relaxed);
         Census::take(client, &policy, &planned, naming, raise, visit)
     };
-    // The first retry afterwards must already find a record under an unusual spelling.
+    // The first retry afterwards must already find a record under an unusual variant.
     let census = count(metadata.naming()).await?;
     // Claims on all shards wait for the barrier, so it must not wait for an unavailable shard.
     client.align_fences(Instant::now() + STEP).await?;
@@ -147,7 +146,7 @@ pub(super) async fn merge(client: &Client, folder: &Path, raise: Raise) -> Resul
         census.note_spellings(&mut history);
         history.pass_barrier(boundary);
         let progress = NamingProgress::counted(&history, &census);
-        Ok(FormerNamings::new(history.encode(), progress.encode()))
+        Ok(PreviousSchemes::new(history.encode(), progress.encode()))
     };
     barrier::rename(&Store::from(client.clone()), &metadata, active.clone(), seal).await?;
     tracing::info!("records are now named by this release's rules");

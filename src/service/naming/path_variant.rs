@@ -1,18 +1,18 @@
 //! The path by which a request is read and compared. The upstream gets the one that was sent.
 
 use crate::config::RouteMatch;
-use crate::config::spelling::decode_non_ascii;
+use crate::config::variant::decode_non_ascii;
 use crate::service::claim_input::HttpRequest;
 use crate::service::naming::schemes::ClusterPolicy;
 
 /// What replaces the target of a request. The default replaces nothing.
 #[derive(Clone, Default)]
-pub(crate) struct Spelling {
+pub(crate) struct PathVariant {
     /// The target with the canonical path of its operation.
     canonical: Option<String>,
     /// The targets that the fingerprint of a former record may cover, the most likely first.
     pub(super) former: Vec<String>,
-    /// Whether that fingerprint may also cover a spelling that is not among them.
+    /// Whether that fingerprint may also cover a variant that is not among them.
     pub(crate) is_uncertain: bool,
     /// See [`RouteMatch::is_respelled`].
     pub(crate) is_respelled: bool,
@@ -22,8 +22,8 @@ impl HttpRequest {
     /// Adopts the canonical path of `route`, which is this request's.
     pub(crate) fn spell(&mut self, route: &RouteMatch<'_>) {
         let canonical = route.path.as_deref().map(|path| self.target_at(path));
-        self.spelling =
-            Spelling { canonical, is_respelled: route.is_respelled, ..Spelling::default() };
+        self.variant =
+            PathVariant { canonical, is_respelled: route.is_respelled, ..PathVariant::default() };
     }
 
     /// Like [`Self::spell`], for the request in a call that names the operation `named`.
@@ -35,29 +35,29 @@ impl HttpRequest {
 
     /// The target that fields are read from.
     pub(crate) fn canonical_target(&self) -> &str {
-        self.spelling.canonical.as_deref().unwrap_or(&self.target)
+        self.variant.canonical.as_deref().unwrap_or(&self.target)
     }
 
     /// The target in the fingerprint.
     pub(crate) fn compared_target(&self) -> &str {
-        self.spelling.former.first().map_or(self.canonical_target(), String::as_str)
+        self.variant.former.first().map_or(self.canonical_target(), String::as_str)
     }
 
     /// The request with each further target that a stored fingerprint may cover.
     pub(crate) fn with_other_targets(&self) -> Vec<Self> {
-        let mut targets = Vec::from_iter(self.spelling.former.iter().skip(1).cloned());
+        let mut targets = Vec::from_iter(self.variant.former.iter().skip(1).cloned());
         // An import may have the letters of its query decoded.
         if let Some((path, query)) = self.compared_target().split_once('?') {
             let decoded = decode_non_ascii(query).filter(|it| it != query);
             targets.extend(decoded.map(|query| format!("{path}?{query}")));
         }
-        let with = |target| Spelling { former: vec![target], ..self.spelling.clone() };
-        targets.into_iter().map(|it| Self { spelling: with(it), ..self.clone() }).collect()
+        let with = |target| PathVariant { former: vec![target], ..self.variant.clone() };
+        targets.into_iter().map(|it| Self { variant: with(it), ..self.clone() }).collect()
     }
 
     /// The same request, sent to another path.
     pub(super) fn at(&self, path: &str) -> Self {
-        Self { target: self.target_at(path), spelling: Spelling::default(), ..self.clone() }
+        Self { target: self.target_at(path), variant: PathVariant::default(), ..self.clone() }
     }
 
     pub(super) fn target_at(&self, path: &str) -> String {

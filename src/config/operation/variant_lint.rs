@@ -1,4 +1,4 @@
-//! Warns about routes that lose some of their spellings to a laxer operation.
+//! Warns about routes that lose some of their variants to a laxer operation.
 
 use std::ops::Range;
 

@@ -1,6 +1,6 @@
-//! The spellings of a path: those that differ only by slashes, encoding or the case of literals.
+//! The variants of a path: those that differ only by slashes, encoding or the case of literals.
 //!
-//! The canonical spelling is part of record names and fingerprints, so it must never change.
+//! The canonical form is part of record names and fingerprints, so it must never change.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use super::percent::normal_segments;
 use super::{RequestPath, Route, Segment, segment};
 
-/// What the canonical spelling encodes, besides the bytes outside ASCII.
+/// What the canonical form encodes, besides the bytes outside ASCII.
 const ENCODED: &AsciiSet =
     &CONTROLS.add(b' ').add(b'#').add(b'%').add(b'/').add(b'<').add(b'>').add(b'?').add(b'`');
 
@@ -24,7 +24,7 @@ const ENCODED_LETTER_BYTES_MAX: usize = 12;
 const VALUE: &str = "{}";
 
 impl Route {
-    /// Whether `path` is any spelling of a path of this route.
+    /// Whether `path` is any variant of a path of this route.
     pub(in crate::config) fn has_spelling(&self, path: &RequestPath<'_>) -> bool {
         let mut texts = path.folded().iter();
         self.filled().all(|own| texts.next().is_some_and(|text| own.has_spelling(text)))
@@ -37,7 +37,7 @@ impl Route {
         self.matches(&self.method, &RequestPath::of_segments(segments))
     }
 
-    /// A spelling of `path` that this catch-all matches, and that no route with a longer prefix
+    /// A variant of `path` that this catch-all matches, and that no route with a longer prefix
     /// does: it has a double slash where `{*rest}` begins.
     pub(crate) fn spelling_in_rest(&self, path: &str) -> Option<String> {
         let (at, _) = path.match_indices('/').nth(self.segments.len() - 1)?;
@@ -45,7 +45,7 @@ impl Route {
         Some(format!("{prefix}/{rest}")).filter(|spelling| self.is_of(&self.method, spelling))
     }
 
-    /// Whether some path is a spelling of both routes, or of one while it matches the other.
+    /// Whether some path is a variant of both routes, or of one while it matches the other.
     pub(crate) fn shares_spelling(&self, other: &Self) -> bool {
         let reaches = |one: &Self, other: &Self| {
             one.filled().count() == other.filled().count()
@@ -64,7 +64,7 @@ impl Route {
             && self.filled().zip(other.filled()).all(meet)
     }
 
-    /// The canonical path of `to` with the parameters of `path`, which is a spelling of this route.
+    /// The canonical path of `to` with the parameters of `path`, which is a variant of this route.
     /// Parameters are paired by name if both routes have the same names, and otherwise by position.
     /// `keeps_rest` leaves the slashes in the value of `{*rest}` as they are.
     pub(crate) fn respell(&self, path: &str, to: &Self, keeps_rest: bool) -> Option<String> {
@@ -151,14 +151,14 @@ pub(in crate::config) fn is_plain(path: &str) -> bool {
     !path.ends_with('/') && path.as_bytes().windows(2).all(is_plain)
 }
 
-/// The canonical spelling of a path without a route. Any segment may be a value, so each keeps its
+/// The canonical form of a path without a route. Any segment may be a value, so each keeps its
 /// case.
 pub(in crate::config) fn of_unlisted(path: &str) -> String {
     let segments = Vec::from_iter(normal_segments(path).iter().map(|it| encoded(it, ENCODED)));
     format!("/{}", segments.join("/").trim_end_matches('/'))
 }
 
-/// A text that all spellings of a path have in common, and that other paths may have too.
+/// A text that all variants of a path have in common, and that other paths may have too.
 pub(crate) fn outline(path: &str) -> String {
     let segments = normal_segments(path);
     Vec::from_iter(segments.iter().filter(|it| !it.is_empty()).map(|it| folded(it))).join("/")
