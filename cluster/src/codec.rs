@@ -132,7 +132,7 @@ const LARGE_CLAIM_MAX: usize = 128 << 20;
 pub(crate) const WIRE: u16 = crate::features::SUPPORTED;
 
 /// The oldest one that the handshake offers. It never rises, so that a peer of any release learns
-/// why it is refused, and an outdated clone is fenced.
+/// why it is refused, and an outdated clone is sidelined.
 pub(crate) const WIRE_OLDEST: u16 = 4;
 
 /// The version byte of every [`Enveloped`] value. It differs from all untagged versions.

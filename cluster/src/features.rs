@@ -43,7 +43,7 @@ pub(crate) const SHARD_SETS: u16 = 7;
 /// Stores records, commands and metadata as envelopes of tagged sections.
 pub(crate) const ENVELOPES: u16 = FIRST_VERSION;
 
-// An outdated clone may have any version, and must understand the report that fences it.
+// An outdated clone may have any version, and must understand the report that sidelines it.
 
 /// Adds evidence to integrity reports, so that a majority can outvote a damaged replica.
 pub(crate) const REPLICA_DISPUTES: u16 = 7;
@@ -55,7 +55,7 @@ pub(crate) const REPORTED_ANNOUNCEMENTS: u16 = 12;
 #[cfg(any(test, feature = "testing"))]
 pub const PROCESS_IDS: u16 = 14;
 
-/// Adds the self-report of a fenced node to integrity reports.
+/// Adds the self-report of a sidelined node to integrity reports.
 pub(crate) const SELF_REPORTS: u16 = 15;
 
 /// A self-report raises an alert, instead of stopping the cluster that receives it.

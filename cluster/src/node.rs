@@ -297,9 +297,9 @@ impl Inner {
     /// Whether this node can lead shards now.
     fn eligibility(&self) -> Eligibility {
         let stops = self.stopping.load(Ordering::Relaxed) || self.failure.borrow().is_some();
-        let fenced = self.router.alarm().is_some();
+        let sidelined = self.router.alarm().is_some();
         let stalled = self.client.health().monitor.is_storage_stalled();
-        match (stops || fenced || stalled || !self.guard.trusted(), self.disk.is_low()) {
+        match (stops || sidelined || stalled || !self.guard.trusted(), self.disk.is_low()) {
             (true, _) => Eligibility::Unfit,
             (false, true) => Eligibility::DiskFull,
             (false, false) => Eligibility::Fit,

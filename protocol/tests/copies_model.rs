@@ -188,6 +188,6 @@ fn each_clause_of_the_current_rule_is_needed() {
     assert!(!search.run(STATES_UNTIL_FOUND, &[NO_NEEDLESS_STOP]).is_empty());
 
     // No release prevents this one, so the controls cannot show it.
-    assert!(without(Clause::RejectionFences, beside_0_9).executes_again_after(&restart));
+    assert!(without(Clause::RejectionSidelines, beside_0_9).executes_again_after(&restart));
     assert!(!Search::new(beside_0_9, Current).executes_again_after(&restart));
 }

@@ -213,7 +213,7 @@ impl StatusReporter {
         let router = &self.router;
         let Some(leader) = router.leader(id) else { return false };
         let is_confirmed = if leader == router.own() {
-            router.replica(id).is_some_and(|it| !it.quorum_lost() && !it.is_fenced())
+            router.replica(id).is_some_and(|it| !it.quorum_lost() && !it.is_sidelined())
         } else {
             router.leader_applied(id).is_some() || router.has_detour(id)
         };

@@ -1,8 +1,8 @@
 //! Deals with the reports of processes whose serial numbers do not count: second processes of a
 //! node, outdated ones, and rolled-back ones on probation.
 //!
-//! Such a process may run any release. All of them fence their data directory when a report shows
-//! a number that they have not issued, so that is how this node stops them.
+//! Such a process may run any release. All of them sideline their data directory when a report
+//! shows a number that they have not issued, so that is how this node stops them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,12 +37,12 @@ pub(super) fn serve(
 ) {
     let Ok(report) = IntegrityReport::decode(&body) else { return };
     let version = from.version;
-    if let Some(fence) = integrity.fence_for(from.node, &report) {
-        tracing::warn!(node = from.node.0, "fencing a second or outdated process of a node");
-        return reply.send(fence.encode(version).into());
+    if let Some(sideline) = integrity.sideline_for(from.node, &report) {
+        tracing::warn!(node = from.node.0, "sidelining a second or outdated process of a node");
+        return reply.send(sideline.encode(version).into());
     }
 
-    // Its raised number proves that the fence is on its disk.
+    // Its raised number proves that the mark is on its disk.
     task::spawn(async move {
         check_for_fork(&integrity, &router, from.node, from.suspect, &report).await;
         let has_found_fork = integrity.has_found_fork();
@@ -100,7 +100,7 @@ pub(super) async fn check_for_fork(
     }
 }
 
-/// Whether the sender of `report` is no longer fenced, or could catch up from a quorum.
+/// Whether the sender of `report` is no longer sidelined, or could catch up from a quorum.
 pub(super) fn could_take_part(router: &Router, peer: NodeId, report: &IntegrityReport) -> bool {
     let has_quorum = || router.groups().any(|id| confirmed_index(router, id).is_some());
     // An idle second cluster has elected its own leaders, and would stop this node as diverged.

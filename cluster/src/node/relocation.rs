@@ -33,14 +33,14 @@ pub(super) async fn run(inner: Arc<Inner>, address: Address) {
 
     let integrity = &inner.starter.integrity;
     loop {
-        let fenced_at = integrity.fenced_at();
-        let is_fenced = inner.router.alarm().is_some();
+        let sidelined_at = integrity.sidelined_at();
+        let is_sidelined = inner.router.alarm().is_some();
         claim(&inner, &address).await;
 
         // A later difference is an operator's announcement of the next address, unless this node
         // has caught up after a rollback: a copy of it may have recorded its own address meanwhile.
-        let was_fenced = || is_fenced || integrity.fenced_at() != fenced_at;
-        while !was_fenced() || inner.router.alarm().is_some() {
+        let was_sidelined = || is_sidelined || integrity.sidelined_at() != sidelined_at;
+        while !was_sidelined() || inner.router.alarm().is_some() {
             sleep(ROUND).await;
             // A member that was down during the move still dials the old address.
             if inner.client.health().undialable().contains(&inner.config.id) {

@@ -177,7 +177,7 @@ async fn receive(
     let status = integrity.sender_status(peer, &report, could_take_part);
     // A report that has only been overtaken by a later one must not cost its sender the seat.
     if status != SenderStatus::Behind {
-        // A fenced node may be a copy itself, so it rejects nobody.
+        // A sidelined node may be a copy itself, so it rejects nobody.
         let is_witnessed = status == SenderStatus::Current && !integrity.is_rolled_back();
         router.transport().processes().set_witnessed(peer, process, is_witnessed);
     }

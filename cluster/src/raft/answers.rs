@@ -6,7 +6,7 @@
 //! 1. The leader that proposed the entry has [announced](super::announcer) that it synced it.
 //! 2. This replica has synced it too, in an append from that leader which Raft accepted.
 //! 3. The two are a majority of the voters at that index, and the membership is not joint.
-//! 4. This replica is not [fenced](super::integrity).
+//! 4. This replica is not [sidelined](super::integrity).
 //!
 //! That is what the leader itself concludes when the acknowledgement reaches it. Every replica
 //! decides commands alike, so the answer is the leader's too.

@@ -71,8 +71,8 @@ enum ServeError {
     Gap,
     #[error("the record store is behind the log")]
     ApplyBacklog,
-    #[error("the replica is fenced, or the peer has not verified it yet")]
-    Fenced,
+    #[error("the replica is sidelined, or the peer has not verified it yet")]
+    Sidelined,
     #[error(transparent)]
     Receive(#[from] ReceiveError),
     #[error("raft: {0}")]
@@ -120,7 +120,7 @@ impl Inbound {
         self.engine.spawn(async move {
             match inbound.respond(caller, opcode, body).await {
                 Ok(response) => reply.send(response),
-                Err(ServeError::Fenced) => reply.refuse(),
+                Err(ServeError::Sidelined) => reply.refuse(),
                 Err(error) => {
                     let (shard, node) = (inbound.shard.0, caller.node.0);
                     let opcode = opcode as u8;
@@ -150,7 +150,7 @@ impl Inbound {
             Opcode::Vote | Opcode::PreVote | Opcode::TimeoutNow
                 if !self.gate.may_participate(caller.node) =>
             {
-                Err(ServeError::Fenced)
+                Err(ServeError::Sidelined)
             }
             Opcode::Append => {
                 let request = self.decode_append(body)?;
@@ -203,7 +203,7 @@ impl Inbound {
         let own = self.raft.metrics().borrow_watched().vote;
         let request = wire::decode_vote_request(body, own)?;
         if !self.gate.may_elect(request.last_log_id) {
-            return Err(ServeError::Fenced);
+            return Err(ServeError::Sidelined);
         }
 
         let dropped = self.log.has_dropped_beyond(request.last_log_id);
@@ -240,7 +240,7 @@ impl Inbound {
         entries: &[Entry],
     ) -> Result<(), ServeError> {
         if !self.gate.may_follow(vote) {
-            return Err(ServeError::Fenced);
+            return Err(ServeError::Sidelined);
         }
         let applied = self.raft.metrics().borrow_watched().last_applied;
         let mut ids = previous.into_iter().chain(entries.iter().map(|entry| entry.log_id));
@@ -249,7 +249,7 @@ impl Inbound {
         // A deposed leader may hold entries that were never committed. Raft rejects it.
         if forked && !self.log.supersedes(vote).map_err(raft_error)? {
             self.gate.diverge(NodeId(vote.leader_id.node_id));
-            return Err(ServeError::Fenced);
+            return Err(ServeError::Sidelined);
         }
         Ok(())
     }
@@ -257,7 +257,7 @@ impl Inbound {
     fn queue_append(self: &Arc<Self>, caller: Caller, body: Bytes, reply: Reply) {
         let request = match self.decode_append(body) {
             Ok(request) => request,
-            Err(ServeError::Fenced) => return reply.refuse(),
+            Err(ServeError::Sidelined) => return reply.refuse(),
             Err(error) => {
                 tracing::warn!(node = caller.node.0, %error, "append refused");
                 return reply.refuse();

@@ -8,9 +8,8 @@
 //! Node 2 cannot notice the rollback, because its disk is consistent in itself. Only a *witness*
 //! can: a peer that saw the newer state, here node 1. So every pair of nodes exchanges a [`Report`]
 //! before any Raft request, and about once a second afterwards. When a report reveals a rollback,
-//! the node *fences* itself: it durably marks all of its replicas as rolled back. A fenced replica
-//! neither votes nor serves clients until it has caught up from a leader. This use of the word is
-//! unrelated to the fence number of a grant.
+//! the node *sidelines* itself: it durably marks all of its replicas as rolled back. A sidelined
+//! replica neither votes nor serves clients until it has caught up from a leader.
 //!
 //! The same reports carry checksums, which reveal replicas that disagree on committed state.
 //! [`Fault`] lists the three reasons to exclude a replica.
@@ -41,7 +40,7 @@
 //!
 //! - `gate` decides which Raft requests a replica may send and serve.
 //! - `rejoin` brings a rolled-back replica back into its group.
-//! - `probation` keeps a fenced clone of a disk from getting the real node fenced.
+//! - `probation` keeps a sidelined clone of a disk from getting the real node sidelined.
 //!
 //! Replicas that disagree:
 //!
@@ -120,9 +119,9 @@ pub(crate) struct Integrity {
     /// vote, so that the ledger is synced, and rolled back, together with the replicas' logs.
     log: ShardLog,
     state: Mutex<State>,
-    /// Held from the check for a rollback until the node is fenced. If two peers report the same
-    /// rollback at once, the node is then fenced only once.
-    fencing: Mutex<()>,
+    /// Held from the check for a rollback until the node is sidelined. If two peers report the same
+    /// rollback at once, the node is then sidelined only once.
+    sidelining: Mutex<()>,
 }
 
 struct State {
@@ -133,13 +132,13 @@ struct State {
     sessions: BTreeMap<NodeId, Session>,
     /// Whether all peers have had their chance to reject this process as a duplicate. Until then it
     /// exchanges no reports: if it runs on a cloned disk, peers would store its serial numbers, and
-    /// those numbers would fence the real node.
+    /// those numbers would sideline the real node.
     is_accepted: bool,
     /// Whether all peers have had their chance to report a rollback since the process started.
     open: bool,
-    /// When this process last fenced the node, or else when it started. Rolled-back replicas have
-    /// refused Raft requests since then.
-    fenced_at: Instant,
+    /// When this process last sidelined the node, or else when it started. Rolled-back replicas
+    /// have refused Raft requests since then.
+    sidelined_at: Instant,
     /// For each rolled-back replica that has found a leader: the entry that the replica must apply
     /// before it votes again.
     targets: BTreeMap<ShardId, LogId>,
@@ -172,11 +171,11 @@ struct Session {
     /// durably recorded this start. Also set if the peer's release is too old to send reports.
     verified: bool,
     deferral: Option<Deferral>,
-    /// Since when the peer, which has been fenced, could have taken part in the cluster without
+    /// Since when the peer, which has been sidelined, could have taken part in the cluster without
     /// interruption. See [`probation`].
     on_probation_since: Option<Instant>,
     /// By group: the last entry that this node acknowledged to the peer before a rollback that is
-    /// already known. Its loss must not fence the node again. See [`acknowledged`].
+    /// already known. Its loss must not sideline the node again. See [`acknowledged`].
     written_off: BTreeMap<ShardId, LogId>,
 }
 
@@ -192,7 +191,7 @@ impl Integrity {
             .unwrap_or_default();
         let session = |durable| Session { durable, ..Session::default() };
         let sessions = ledger.peers.iter().map(|(peer, it)| (*peer, session(*it))).collect();
-        let (fenced_at, targets, verdicts) = (clock::now(), BTreeMap::new(), BTreeMap::new());
+        let (sidelined_at, targets, verdicts) = (clock::now(), BTreeMap::new(), BTreeMap::new());
         let (shards, open, accusers) = (0, false, BTreeSet::new());
         let state = State {
             ledger,
@@ -200,7 +199,7 @@ impl Integrity {
             sessions,
             is_accepted: false,
             open,
-            fenced_at,
+            sidelined_at,
             targets,
             verdicts,
             accusers,
@@ -210,13 +209,13 @@ impl Integrity {
             has_withheld_self_report: false,
             stopped: BTreeSet::new(),
         };
-        Ok(Arc::new(Self { fencing: Mutex::default(), log, state: Mutex::new(state) }))
+        Ok(Arc::new(Self { sidelining: Mutex::default(), log, state: Mutex::new(state) }))
     }
 
     /// Notes that the cluster has shards with IDs below `count`.
     ///
-    /// While the metadata replica is rolled back, each added shard is fenced too. The old disk may
-    /// predate that shard, so this node may have had a replica of it and forgotten its votes.
+    /// While the metadata replica is rolled back, each added shard is sidelined too. The old disk
+    /// may predate that shard, so this node may have had a replica of it and forgotten its votes.
     pub(crate) fn add_shards(&self, count: u16) {
         let added = {
             let mut state = self.lock();
@@ -249,24 +248,24 @@ impl Integrity {
         Report { serials, groups, evidence, announced, has_granted_unverified }
     }
 
-    /// Builds a report that makes a process of `peer` fence itself, by showing it a serial number
-    /// that it has not issued. Returns `None` if the process's own `report` shows that it has been
-    /// fenced already.
+    /// Builds a report that makes a process of `peer` sideline itself, by showing it a serial
+    /// number that it has not issued. Returns `None` if the process's own `report` shows that it
+    /// has been sidelined already.
     ///
-    /// Until it is fenced, the process must get no ordinary report, because each report makes it
+    /// Until it is sidelined, the process must get no ordinary report, because each report makes it
     /// issue a new serial number. Its numbers would overtake the one that this node has stored, and
     /// at its next start it would pass for the real node.
-    pub(crate) fn fence_for(&self, peer: NodeId, report: &Report) -> Option<Report> {
+    pub(crate) fn sideline_for(&self, peer: NodeId, report: &Report) -> Option<Report> {
         let serials = self.durable_serials(peer);
-        let is_fenced = serials.is_raised(report.serials.issued);
-        (!is_fenced).then(|| Report { serials: serials.exhausted(), ..Report::default() })
+        let is_sidelined = serials.is_raised(report.serials.issued);
+        (!is_sidelined).then(|| Report { serials: serials.exhausted(), ..Report::default() })
     }
 
     fn durable_serials(&self, peer: NodeId) -> Serials {
         self.lock().sessions.get(&peer).map(|session| session.durable).unwrap_or_default()
     }
 
-    /// Checks this node against a peer's report, fences it if the report reveals a rollback, and
+    /// Checks this node against a peer's report, sidelines it if the report reveals a rollback, and
     /// durably advances the serial numbers.
     ///
     /// A peer of any `status` can reveal a rollback of this node. But the peer's own serial number
@@ -289,9 +288,9 @@ impl Integrity {
 
         let lost_entries = self.has_lost_entries(peer, report, replicas).await?;
         {
-            let _one_at_a_time = self.fencing.lock().expect("no holder panics");
+            let _one_at_a_time = self.sidelining.lock().expect("no holder panics");
             if lost_entries || self.lock().ledger.has_forgotten(peer, serials.witnessed) {
-                self.fence(serials.witnessed);
+                self.sideline(serials.witnessed);
                 tracing::error!(witness = peer.0, "{}", Fault::RolledBack);
             }
         }
@@ -420,7 +419,7 @@ impl Integrity {
     ///
     /// This includes the groups without a replica here. The metadata was rolled back too, so this
     /// node cannot know which replicas it had.
-    fn fence(&self, witnessed: u64) {
+    fn sideline(&self, witnessed: u64) {
         #[cfg(feature = "testing")]
         assert!(
             crate::testing::simulation::Machine::current().is_none_or(|it| it.is_rolled_back()),
@@ -428,7 +427,7 @@ impl Integrity {
         );
         self.update(|state| {
             state.ledger.roll_back(witnessed, (0..state.shards).chain([ShardId::META.0]));
-            state.fenced_at = clock::now();
+            state.sidelined_at = clock::now();
             state.targets.clear();
 
             // Each peer must store one of the raised numbers, and so verify this node again, before
@@ -438,7 +437,7 @@ impl Integrity {
         metrics::counter!(metric_names::ROLLBACKS).increment(1);
     }
 
-    /// Whether this node has been fenced, and its metadata replica has not caught up since.
+    /// Whether this node has been sidelined, and its metadata replica has not caught up since.
     pub(crate) fn is_rolled_back(&self) -> bool {
         self.lock().ledger.rolled_back.contains(&ShardId::META.0)
     }
@@ -459,16 +458,16 @@ impl Integrity {
         self.lock().is_accepted
     }
 
-    /// Fences the data directory and repeats the startup stages, because a peer has rejected this
-    /// process in favour of a different process with the same node ID.
+    /// Sidelines the data directory and repeats the startup stages, because a peer has rejected
+    /// this process in favour of a different process with the same node ID.
     pub(crate) fn start_over(&self) {
-        let is_fenced = {
+        let is_sidelined = {
             let State { ledger, shards, targets, .. } = &*self.lock();
             let mut groups = (0..*shards).chain([ShardId::META.0]);
             targets.is_empty() && groups.all(|group| ledger.rolled_back.contains(&group))
         };
-        if !is_fenced {
-            self.fence(0);
+        if !is_sidelined {
+            self.sideline(0);
         }
 
         let mut state = self.lock();
@@ -480,8 +479,8 @@ impl Integrity {
     }
 
     /// When this process last detected a rollback, or else when it started.
-    pub(crate) fn fenced_at(&self) -> Instant {
-        self.lock().fenced_at
+    pub(crate) fn sidelined_at(&self) -> Instant {
+        self.lock().sidelined_at
     }
 
     /// Allows Raft requests to and from verified peers.

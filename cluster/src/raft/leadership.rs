@@ -34,14 +34,14 @@ impl Replica {
         let metrics = metrics.borrow_watched();
         // A returning former leader names itself until it learns of the current one.
         let known = |leader: &u64| *leader != metrics.id || metrics.state.is_leader();
-        metrics.current_leader.filter(|leader| known(leader) && !self.is_fenced()).map(NodeId)
+        metrics.current_leader.filter(|leader| known(leader) && !self.is_sidelined()).map(NodeId)
     }
 
     /// The newest known leadership, unless this replica held it and has stepped down.
     pub(crate) fn leadership(&self) -> Option<Leadership> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let leader = metrics.current_leader.filter(|_| !self.is_fenced())?;
+        let leader = metrics.current_leader.filter(|_| !self.is_sidelined())?;
         let stands = leader != metrics.id || self.leads_on(&metrics);
         stands.then_some(Leadership { term: metrics.current_term, node: NodeId(leader) })
     }
@@ -55,7 +55,7 @@ impl Replica {
 
     /// Whether this replica considers itself the elected leader.
     pub(crate) fn is_leader(&self) -> bool {
-        self.raft.is_leader() && !self.is_fenced()
+        self.raft.is_leader() && !self.is_sidelined()
     }
 
     /// Whether this replica leads, is not transferring leadership, and has applied an entry of its
@@ -74,7 +74,7 @@ impl Replica {
     pub(super) fn leads_on(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
         metrics.state.is_leader()
             && metrics.current_term != self.left_term.load(Ordering::Acquire)
-            && !self.is_fenced()
+            && !self.is_sidelined()
     }
 
     /// Waits until a quorum has acknowledged this new leader, so that Raft accepts proposals.

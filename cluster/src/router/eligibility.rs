@@ -129,7 +129,7 @@ impl Router {
         self.eligibilities.of(self.transport.connected(), Eligibility::Fit)
     }
 
-    /// Whether `peer` recently reported that none of its replicas is fenced.
+    /// Whether `peer` recently reported that none of its replicas is sidelined.
     pub(crate) fn has_sound_replicas(&self, peer: NodeId) -> bool {
         let has_reported = |eligibility| !self.eligibilities.of(vec![peer], eligibility).is_empty();
         has_reported(Eligibility::Fit) || has_reported(Eligibility::DiskFull)

@@ -57,7 +57,7 @@ impl FeatureTable {
     }
 
     /// Refuses a peer below the version that the meta group has committed. A member that this
-    /// refuses has missed an upgrade, and is fenced.
+    /// refuses has missed an upgrade, and is sidelined.
     pub(crate) fn admit(&self, version: u16) -> Result<(), String> {
         let active = self.active();
         if active == BASELINE || version >= active {

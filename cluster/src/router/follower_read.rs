@@ -84,7 +84,7 @@ impl Router {
             return None;
         }
         let id = self.shard_of(&claim.name);
-        let shard = self.shard(id).filter(|shard| !shard.replica().is_fenced())?;
+        let shard = self.shard(id).filter(|shard| !shard.replica().is_sidelined())?;
         let replica = shard.replica();
         let position = replica.shard_position();
         let leads = || Some(replica.confirmed()?.age).filter(|age| *age <= AGE_MAX);

@@ -79,7 +79,7 @@ impl Router {
 
     /// Serves a request forwarded by another process.
     pub(crate) fn serve_list(&self, id: ShardId, body: &[u8], reply: Reply) {
-        let Some(shard) = self.shard(id).filter(|shard| !shard.replica().is_fenced()) else {
+        let Some(shard) = self.shard(id).filter(|shard| !shard.replica().is_sidelined()) else {
             return reply.refuse();
         };
         let Ok(forward) = codec::decode::<ForwardList>(codec::FORWARD_LIST, body) else {

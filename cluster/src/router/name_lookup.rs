@@ -145,7 +145,7 @@ impl Router {
         name: &RecordName,
         naming: u64,
     ) -> NameLookupResult {
-        let shard = self.shard(id).filter(|shard| !shard.replica().is_fenced());
+        let shard = self.shard(id).filter(|shard| !shard.replica().is_sidelined());
         let shard = shard.ok_or(SubmitError::NoLeader)?;
         let replica = shard.replica();
         let before = replica.counters();

@@ -5,7 +5,7 @@
 //! a misissued certificate cannot relay it.
 //!
 //! A process without certificates uses [`anonymous`] TLS. Plaintext remains only for earlier
-//! releases, which must reach the handshake to be upgraded or fenced.
+//! releases, which must reach the handshake to be upgraded or sidelined.
 
 use std::io;
 use std::net::IpAddr;

@@ -372,7 +372,8 @@ fn called(id: NodeId) -> String {
 /// Runs the service's admission check, and refuses a peer below the window of versions.
 ///
 /// Suppose that one node is upgraded too far, beside two old ones that still serve. It must not
-/// fence them as outdated, so a peer that the cluster's active version admits gets a plain refusal.
+/// sideline them as outdated, so a peer that the cluster's active version admits gets a plain
+/// refusal.
 fn admitted(hello: PeerHello, service: &dyn Service) -> Result<Admitted, String> {
     match service.admit(&hello) {
         Ok(()) => {

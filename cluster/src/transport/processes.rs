@@ -18,16 +18,16 @@
 //!    the new process gets the seat. The new process also gets the seat if node 1 does not store
 //!    the serial numbers of the accepted process.
 //! 3. Otherwise node 1 rejects the new process. It also [examines](suspects) that process, and so
-//!    *fences* it: the process marks its own data directory as rolled back, and cannot vote until
-//!    it has caught up from a leader.
+//!    *sidelines* it: the process marks its own data directory as rolled back, and cannot vote
+//!    until it has caught up from a leader.
 //!
 //! # When a peer rejects this process
 //!
 //! One rejection is enough, unless this process [prevails](Process::prevails_over) over its sender.
 //! The process closes its connections to all peers, which stops its votes, its claims and its
-//! background work. `node::witness` also fences its data directory, so that a restart does not undo
-//! the rejection. The process keeps attempting handshakes, and rejoins once its peers have lost
-//! contact with the process that they had accepted in its place.
+//! background work. `node::witness` also sidelines its data directory, so that a restart does not
+//! undo the rejection. The process keeps attempting handshakes, and rejoins once its peers have
+//! lost contact with the process that they had accepted in its place.
 //!
 //! `protocol/tests/copies_model` compares these rules with the rules of earlier releases.
 
@@ -193,8 +193,8 @@ struct Accepted {
     address: String,
     version: u16,
     seat: Seat,
-    /// Whether this node stores the process's serial numbers, and is not fenced itself. Only then
-    /// does the process keep its seat when a second process of the same node connects.
+    /// Whether this node stores the process's serial numbers, and is not sidelined itself. Only
+    /// then does the process keep its seat when a second process of the same node connects.
     is_witnessed: bool,
 }
 

@@ -192,7 +192,7 @@ async fn start_copies_apart(scene: &Scene) -> Vec<Host> {
 
 /// The originals cannot tell this from being the former hosts of a cluster that has moved on.
 #[test]
-fn originals_that_a_second_cluster_has_rejected_stay_fenced_once_it_is_gone() {
+fn originals_that_a_second_cluster_has_rejected_stay_sidelined_once_it_is_gone() {
     play(
         |_| {},
         async |scene| {

@@ -75,9 +75,9 @@ fn rollback_is_detected_over_slow_disks_and_queued_links() {
 
         sleep(3 * QUEUE).await;
         let readiness = world.process(2).unwrap().1.readiness();
-        let is_fenced =
+        let is_sidelined =
             matches!(&readiness, Readiness::NotReady(why) if why.contains("rolled back"));
-        assert!(is_fenced, "{readiness:?}");
+        assert!(is_sidelined, "{readiness:?}");
     });
 }
 

@@ -28,7 +28,7 @@ pub(super) async fn run(driver: &mut Driver) -> Result<(), String> {
     let are_kept_out = former.are_kept_out(REJECTION_TIMEOUT).await;
     retry(driver, &former, &keys).await;
     if !are_kept_out {
-        return Err("the former hosts were neither fenced nor rejected".to_owned());
+        return Err("the former hosts were neither sidelined nor rejected".to_owned());
     }
 
     // They restart while their only witness is down.

@@ -35,7 +35,7 @@ impl World {
 
         former.boot().map_err(text)?;
         if !former.are_kept_out(TIMEOUT).await {
-            return Err("the former hosts were neither fenced nor rejected".to_owned());
+            return Err("the former hosts were neither sidelined nor rejected".to_owned());
         }
 
         if self.context.random.random_bool(0.5) {

@@ -87,7 +87,7 @@ impl Worlds {
         serves || !has_majority || world.have_copies_acted
     }
 
-    /// The majority may need an original that is fenced, so it cannot wait to catch up.
+    /// The majority may need an original that is sidelined, so it cannot wait to catch up.
     fn originals_return(&self) -> bool {
         let mut world = self.subject.clone();
         world.apply(Event::Stop(COPIES), false);

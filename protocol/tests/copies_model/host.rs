@@ -24,7 +24,7 @@ pub(crate) enum Release {
     V0_8,
     /// Rejects a second process, in memory and without a report.
     V0_9,
-    /// Fences a second process, and stops the cluster on that one's account of its own grants.
+    /// Sidelines a second process, and stops the cluster on that one's account of its own grants.
     V0_10,
     Current,
 }
@@ -69,7 +69,7 @@ pub(crate) struct Disk {
     pub(crate) witnessed: [Serial; NODES],
     /// The round that the last rollback has started.
     pub(crate) floor: u16,
-    pub(crate) is_fenced: bool,
+    pub(crate) is_sidelined: bool,
     pub(crate) diverged_from: Option<usize>,
     pub(crate) log: Vec<Entry>,
     /// How many entries of the log are applied.
@@ -133,16 +133,16 @@ impl Disk {
         self.log.iter().zip(&other.log).any(|(own, theirs)| own != theirs)
     }
 
-    /// Fences the directory if `peer` has `witnessed` a number that it has not issued.
+    /// Sidelines the directory if `peer` has `witnessed` a number that it has not issued.
     pub(crate) fn check(&mut self, peer: usize, witnessed: Serial) {
         if witnessed > self.issued[peer].max(Serial { round: self.floor, time: 0 }) {
-            self.fence(witnessed.round);
+            self.sideline(witnessed.round);
         }
     }
 
-    pub(crate) fn fence(&mut self, round: u16) {
+    pub(crate) fn sideline(&mut self, round: u16) {
         self.floor = self.floor.max(round) + 1;
-        self.is_fenced = true;
+        self.is_sidelined = true;
     }
 
     pub(crate) fn issue(&mut self, peer: usize, time: u16) {
@@ -156,7 +156,7 @@ impl Host {
         let Some(process) = &mut self.process else { return };
         let is_starting = !std::mem::replace(&mut process.is_open, true);
         let disk = &mut self.disk;
-        if is_starting && !disk.is_fenced && self.release >= Release::V0_10 {
+        if is_starting && !disk.is_sidelined && self.release >= Release::V0_10 {
             let none = UnverifiedStart { absent: [false; NODES], grants: disk.grants() };
             disk.unverified.get_or_insert(none).absent = std::array::from_fn(|peer| peer != own);
         }

@@ -20,7 +20,7 @@ pub(crate) struct Report {
     pub(crate) checksum: Checksum,
     /// Whether the sender has stopped because of the receiver.
     pub(crate) has_diverged: bool,
-    /// Whether it is fenced, and has applied a grant since a start that a peer has not verified.
+    /// Whether it is sidelined, and has applied a grant since a start that a peer has not verified.
     /// Releases before 0.10.0 keep no account.
     pub(crate) account: Option<bool>,
 }
@@ -52,7 +52,7 @@ impl Host {
         Report {
             checksum: disk.checksum_at(disk.applied),
             has_diverged: disk.diverged_from == Some(to) || has_found_fork,
-            account: (self.release >= Release::V0_10).then_some(disk.is_fenced && has_granted),
+            account: (self.release >= Release::V0_10).then_some(disk.is_sidelined && has_granted),
         }
     }
 

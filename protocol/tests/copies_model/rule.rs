@@ -6,16 +6,16 @@ use super::host::{HOSTS, HostId, Process, Release, Seat, Serial, is_copy, node};
 use super::report::{LogRelation, Report};
 use super::world::World;
 
-/// The rounds for which a fenced process must be able to take part before its numbers count.
+/// The rounds for which a sidelined process must be able to take part before its numbers count.
 const PROBATION: u16 = 2;
 
 /// The parts of the current rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Clause {
-    /// A witness fences a process before it turns that process away.
+    /// A witness sidelines a process before it turns that process away.
     Examination,
-    /// A rejected process fences itself.
-    RejectionFences,
+    /// A rejected process sidelines itself.
+    RejectionSidelines,
     /// Raised numbers count only beside a quorum, or if their process is fit.
     Probation,
     /// A process whose numbers do not count gives its seat to any other.
@@ -169,8 +169,9 @@ impl World {
 
         if !self.process(host).is_rejected() {
             self.process_mut(host).was_senior = is_senior;
-            if self.follows(host, Clause::RejectionFences) && !self.hosts[host].disk.is_fenced {
-                self.hosts[host].disk.fence(0);
+            if self.follows(host, Clause::RejectionSidelines) && !self.hosts[host].disk.is_sidelined
+            {
+                self.hosts[host].disk.sideline(0);
             }
         }
         self.process_mut(host).rejected_by[by] = true;
@@ -191,7 +192,7 @@ impl World {
         }
     }
 
-    /// Fences `peer` with a report, and takes none of its numbers.
+    /// Sidelines `peer` with a report, and takes none of its numbers.
     fn examine(&mut self, host: HostId, peer: HostId) {
         let time = self.time;
         let witnessed = self.hosts[host].disk.witnessed[node(peer)];
@@ -264,7 +265,7 @@ impl World {
         let has_other_log = self.hosts[host].sees_other_log(self.report(peer, host));
         let could_take_part = self.is_fit(peer) || (self.sees_quorum[host] && !has_other_log);
         let has_probation = self.follows(host, Clause::Probation);
-        let is_fenced = self.hosts[host].disk.is_fenced;
+        let is_sidelined = self.hosts[host].disk.is_sidelined;
         let time = self.time;
 
         let seats = &mut self.process_mut(host).seats;
@@ -278,7 +279,7 @@ impl World {
         if !counts && could_take_part {
             counts = *seat.on_probation_since.insert(earlier.unwrap_or(time)) + PROBATION <= time;
         }
-        seat.is_witnessed = counts && !is_fenced;
+        seat.is_witnessed = counts && !is_sidelined;
         counts
     }
 

@@ -209,7 +209,7 @@ impl World {
     pub(crate) fn is_fit(&self, host: HostId) -> bool {
         let Host { disk, process, .. } = &self.hosts[host];
         let runs = process.as_ref().is_some_and(|process| !process.is_rejected());
-        runs && !disk.is_fenced && disk.diverged_from.is_none()
+        runs && !disk.is_sidelined && disk.diverged_from.is_none()
     }
 
     /// Whether two connected processes have witnessed each other's numbers.
@@ -295,7 +295,7 @@ impl World {
         }
     }
 
-    /// Lets each new quorum find a leader, and fenced processes catch up from a quorum.
+    /// Lets each new quorum find a leader, and sidelined processes catch up from a quorum.
     fn replicate(&mut self) {
         self.check_leaders();
 
@@ -325,12 +325,13 @@ impl World {
             self.sees_quorum[host] = peers().any(|peer| quorums[peer].is_some());
 
             let disk = &self.hosts[host].disk;
-            if let Some(leader) = leader.filter(|_| disk.is_fenced && disk.diverged_from.is_none())
+            if let Some(leader) =
+                leader.filter(|_| disk.is_sidelined && disk.diverged_from.is_none())
             {
                 let log = self.hosts[leader].disk.log.clone();
                 let disk = &mut self.hosts[host].disk;
                 disk.follow(&log);
-                disk.is_fenced = false;
+                disk.is_sidelined = false;
                 disk.unverified = None;
                 self.have_copies_acted |= is_copy(host);
             }

@@ -121,7 +121,7 @@ pub(crate) struct DuplicateView {
     pub(crate) rejected: String,
 }
 
-/// A fenced process whose grants could not be compared with those of the cluster.
+/// A sidelined process whose grants could not be compared with those of the cluster.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(crate) struct UnverifiedCopyView {
     /// Its peer address.

@@ -3,14 +3,15 @@
 //! Serial numbers advance about once a second. Suppose that node 2's disk is copied, node 2
 //! acknowledges entry 90 a moment later, and it then restarts from the copy. Its serial numbers may
 //! still be up to date, although entry 90 is gone. So a leader also reports the last committed
-//! entry that the receiver has acknowledged. A starting node that lacks that entry fences itself.
+//! entry that the receiver has acknowledged. A starting node that lacks that entry sidelines
+//! itself.
 //!
-//! The same loss must not fence the node twice. The leader keeps reporting entry 90 until it has
+//! The same loss must not sideline the node twice. The leader keeps reporting entry 90 until it has
 //! sent that entry again, and it sends nothing while node 2 is on [probation](super::probation). If
-//! each of those reports counted, node 2 would be fenced again as soon as an operator had accepted
-//! the rollback.
+//! each of those reports counted, node 2 would be sidelined again as soon as an operator had
+//! accepted the rollback.
 //!
-//! The serial numbers tell an old loss from a new one. A fenced node raises its numbers, and
+//! The serial numbers tell an old loss from a new one. A sidelined node raises its numbers, and
 //! acknowledges nothing to a peer until that peer has stored a raised number. So if a report
 //! carries no raised number, its entry was acknowledged before a rollback that is already known.
 //! The node *writes off* that entry, and no longer checks for it.

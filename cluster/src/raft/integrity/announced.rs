@@ -6,8 +6,8 @@
 //!
 //! Suppose that node 2 responds for entry 90 in this way, and then restarts from a copy of its disk
 //! without that entry. Nothing proves the rollback, because a crash just before the entry arrived
-//! looks the same. So node 2 is not fenced, and no alarm is raised. But if node 2 helped to elect a
-//! node without entry 90, the key in that entry could run again.
+//! looks the same. So node 2 is not sidelined, and no alarm is raised. But if node 2 helped to
+//! elect a node without entry 90, the key in that entry could run again.
 //!
 //! The leader therefore reports the last entry that it has announced to node 2, and node 2 votes
 //! for no log that is less recent, not even its own. Here the *witness* is the node that sent that

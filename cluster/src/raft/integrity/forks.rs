@@ -2,7 +2,7 @@
 //!
 //! Suppose that nodes 2 and 3 were moved by cloning their disks. Their old hosts boot again, reach
 //! only each other, form a majority, and grant a key. Later one of these clones reaches the real
-//! node 1. Fencing the clone is not enough: the real cluster lacks that key, so a retry would
+//! node 1. Sidelining the clone is not enough: the real cluster lacks that key, so a retry would
 //! execute again there. The real cluster must stop the shard too, until an operator decides.
 //!
 //! But clones that have only elected a leader must not stop the real cluster, and their logs also
@@ -17,8 +17,8 @@
 //! # The clone's self-report
 //!
 //! A node that starts without one of its peers notes its *fence counters*, which are the latest
-//! fence numbers that its shards have given to grants. If the node is later fenced as a clone, it
-//! reports whether those counters have changed since. That flag is its *self-report*.
+//! fence numbers that its shards have given to grants. If the node is later sidelined as a clone,
+//! it reports whether those counters have changed since. That flag is its *self-report*.
 //!
 //! The self-report proves nothing, so it only raises an alert. The counters also change in a
 //! harmless clone: the node may have served in the real cluster before its disk was cloned, or the
@@ -74,7 +74,7 @@ impl Integrity {
     /// before [`Integrity::open`], so that the fence counters are noted before this node serves.
     pub(crate) fn note_absent(&self, expected: impl Iterator<Item = NodeId>, replicas: &[Replica]) {
         let absent = BTreeSet::from_iter(expected.filter(|peer| !self.is_verified(*peer)));
-        // A fenced node gets its state from a leader, so no peer needs to verify its old state.
+        // A sidelined node gets its state from a leader, so no peer needs to verify its old state.
         if absent.is_empty() || self.is_rolled_back() {
             return;
         }
@@ -100,8 +100,8 @@ impl Integrity {
         is_verified
     }
 
-    /// This node's self-report: whether it is fenced, and its fence counters have changed since a
-    /// start that some peer has not verified.
+    /// This node's self-report: whether it is sidelined, and its fence counters have changed since
+    /// a start that some peer has not verified.
     pub(super) fn has_granted_unverified(&self, replicas: &[Replica]) -> bool {
         let at_start = self.lock().ledger.unverified.as_ref().map(|start| start.fences);
         self.is_rolled_back() && at_start.is_some_and(|at_start| at_start != fences(replicas))

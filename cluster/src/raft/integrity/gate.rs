@@ -87,7 +87,7 @@ impl Gate {
     /// Whether the replica may respond to a client with the results of its own state machine.
     pub(in crate::raft) fn may_answer(&self) -> bool {
         #[cfg(feature = "testing")]
-        if is_planted(Bug::AnswersWhileFenced) {
+        if is_planted(Bug::AnswersWhileSidelined) {
             return true;
         }
         self.fault().is_none()
@@ -128,11 +128,11 @@ impl Gate {
 
     /// Lets a rolled-back replica follow the leader whose log ends at `target`.
     ///
-    /// Does nothing unless a quorum confirmed that leader after this node was fenced, because an
+    /// Does nothing unless a quorum confirmed that leader after this node was sidelined, because an
     /// earlier quorum may have included this replica. A target that is already set stays.
     pub(super) fn set_target(&self, target: LogId, confirmed_at: Instant) {
         let mut state = self.integrity.lock();
-        if confirmed_at > state.fenced_at {
+        if confirmed_at > state.sidelined_at {
             state.targets.entry(self.shard).or_insert(target);
         }
     }
@@ -172,7 +172,7 @@ impl Replica {
     }
 
     /// Whether this replica has any [`Fault`], and so serves no client, as a leader or otherwise.
-    pub(crate) fn is_fenced(&self) -> bool {
+    pub(crate) fn is_sidelined(&self) -> bool {
         self.fault().is_some()
     }
 }

@@ -12,7 +12,7 @@
 //!
 //! After a rollback, node 2 must not reuse 121 to 500. It *raises* its numbers for all peers to the
 //! next multiple of [`JUMP`]. A peer that receives a raised number thereby also learns that node 2
-//! has been fenced.
+//! has been sidelined.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,15 +40,15 @@ pub(super) struct Serials {
 }
 
 impl Serials {
-    /// Whether the peer has been fenced between the number that this node has stored and a number
-    /// that the peer has now `issued`.
+    /// Whether the peer has been sidelined between the number that this node has stored and a
+    /// number that the peer has now `issued`.
     pub(super) fn is_raised(self, issued: u64) -> bool {
         issued / JUMP > self.witnessed / JUMP
     }
 
     /// These serial numbers, as if the peer had issued every number before its next jump.
     ///
-    /// A report with the result fences every process of the peer that has not raised its numbers
+    /// A report with the result sidelines every process of the peer that has not raised its numbers
     /// yet. That process then raises them by one jump, as after any other rollback.
     pub(super) fn exhausted(self) -> Self {
         Self { witnessed: self.witnessed | (JUMP - 1), ..self }
@@ -60,7 +60,7 @@ impl Serials {
 pub(in crate::raft) struct Ledger {
     pub(super) peers: BTreeMap<NodeId, Serials>,
     /// The value to which the last detected rollback raised this node's numbers. Numbers up to it
-    /// predate that rollback, so further peers that report them do not fence the node again.
+    /// predate that rollback, so further peers that report them do not sideline the node again.
     floor: u64,
     /// The groups in which this node has not caught up since its last rollback.
     pub(super) rolled_back: BTreeSet<u16>,

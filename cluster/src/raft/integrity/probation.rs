@@ -1,13 +1,13 @@
-//! Decides when this node begins to store the serial numbers of a peer that has been fenced.
+//! Decides when this node begins to store the serial numbers of a peer that has been sidelined.
 //!
-//! A fenced process raises its serial numbers above all earlier ones. The obvious rule is to store
-//! whatever number a peer sends, but that lets a clone take the real node down. Suppose that nodes
-//! 2 and 3 were moved by cloning their disks, and their old hosts boot again. Both old hosts are
-//! fenced, and send raised numbers to node 1. If node 1 stored those numbers, it would later report
-//! them to the real nodes 2 and 3. They never issued them, so they would fence themselves too, and
-//! a healthy majority would stop.
+//! A sidelined process raises its serial numbers above all earlier ones. The obvious rule is to
+//! store whatever number a peer sends, but that lets a clone take the real node down. Suppose that
+//! nodes 2 and 3 were moved by cloning their disks, and their old hosts boot again. Both old hosts
+//! are sidelined, and send raised numbers to node 1. If node 1 stored those numbers, it would later
+//! report them to the real nodes 2 and 3. They never issued them, so they would sideline themselves
+//! too, and a healthy majority would stop.
 //!
-//! A fenced process acknowledges nothing until it has found a leader, so until then its numbers
+//! A sidelined process acknowledges nothing until it has found a leader, so until then its numbers
 //! protect nothing, and node 1 can safely ignore them. The process is *on probation*. Node 1 stores
 //! its numbers only once it could have taken part in the cluster for all of [`PROBATION`], which
 //! gives the real node time to return instead.
@@ -18,8 +18,8 @@ use super::{Integrity, Report};
 use crate::clock;
 use crate::types::NodeId;
 
-/// Long enough for the real node, if it is running, to dial again and replace the fenced process as
-/// the one that this node accepts.
+/// Long enough for the real node, if it is running, to dial again and replace the sidelined process
+/// as the one that this node accepts.
 const PROBATION: Duration = Duration::from_secs(5);
 
 /// What the serial number in a report says about the report's sender.
@@ -30,8 +30,8 @@ pub(crate) enum SenderStatus {
     /// This node has stored a higher number. Either the sender is rolled back, or a later report
     /// has overtaken this one.
     Behind,
-    /// The sender has been fenced since this node last stored its number, and its probation has not
-    /// ended.
+    /// The sender has been sidelined since this node last stored its number, and its probation has
+    /// not ended.
     OnProbation,
 }
 
@@ -39,7 +39,7 @@ impl Integrity {
     /// Classifies the sender of `report`, and starts, continues or resets its probation.
     ///
     /// `could_take_part` says whether the sender could catch up from a quorum, or has said that it
-    /// is no longer fenced. If it is `false`, the probation starts again from zero.
+    /// is no longer sidelined. If it is `false`, the probation starts again from zero.
     pub(crate) fn sender_status(
         &self,
         peer: NodeId,

@@ -63,8 +63,8 @@ impl Replica {
         let applied = self.raft.metrics().borrow_watched().last_applied;
         if let Some(meta) = &self.meta {
             // Read the shard count after `applied`, so that it includes every shard that the
-            // metadata had at that entry. Those shards must be fenced before the metadata replica
-            // rejoins.
+            // metadata had at that entry. Those shards must be sidelined before the metadata
+            // replica rejoins.
             let count = meta.borrow().shards.len() as u16;
             self.gate.add_shards(count);
         }

@@ -4,9 +4,10 @@
 //! number 500. In shard 3 you have acknowledged entry 90, and this is my checksum after entry 92."
 //! Node 2 checks its own disk against that, and responds with a report of its own.
 //!
-//! A clone that has missed upgrades is fenced by a report, so it must be able to read one, however
-//! old it is. So serde skips the later fields of [`Report`], and each newer format is a wrapper
-//! that appends one field to the previous format. The receiver's wire version selects the format.
+//! A clone that has missed upgrades is sidelined by a report, so it must be able to read one,
+//! however old it is. So serde skips the later fields of [`Report`], and each newer format is a
+//! wrapper that appends one field to the previous format. The receiver's wire version selects the
+//! format.
 
 use std::collections::BTreeMap;
 
@@ -34,8 +35,9 @@ pub(crate) struct Report {
     /// Empty before feature version [`REPORTED_ANNOUNCEMENTS`].
     #[serde(skip)]
     pub(super) announced: BTreeMap<u16, WireLogId>,
-    /// The sender's [self-report](super::forks): whether it is fenced, and has applied grants since
-    /// a start that some peer has not verified. `None` before feature version [`SELF_REPORTS`].
+    /// The sender's [self-report](super::forks): whether it is sidelined, and has applied grants
+    /// since a start that some peer has not verified. `None` before feature version
+    /// [`SELF_REPORTS`].
     #[serde(skip)]
     pub(super) has_granted_unverified: Option<bool>,
 }

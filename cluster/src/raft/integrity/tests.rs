@@ -124,7 +124,7 @@ async fn an_old_copy_cannot_overtake_an_absent_witness() {
 }
 
 #[tokio::test]
-async fn rollback_fences_shards_that_the_old_metadata_lacks() {
+async fn rollback_sidelines_shards_that_the_old_metadata_lacks() {
     let [mut node, witness] = [1, 2].map(TestNode::new);
     node.meet(&witness).await;
     let copy = node.copy();
@@ -162,7 +162,7 @@ async fn a_rolled_back_replica_follows_only_a_leader_confirmed_without_it() {
     node.meet(&peer).await;
     let (gate, before) = (node.gate(), clock::now());
     let follows = || [4, 5, 6].map(|term| gate.may_follow(&Vote::new_committed(term, 2)));
-    node.integrity.fence(0);
+    node.integrity.sideline(0);
     node.meet(&peer).await;
     gate.set_target(log_id(5, 9), before);
     gate.release(Some(log_id(5, 9)));
@@ -224,7 +224,7 @@ fn log_relation_tells_an_idle_second_cluster_from_one_that_has_served() {
 }
 
 #[tokio::test]
-async fn witness_fences_a_copy_once_and_keeps_its_own_numbers() {
+async fn witness_sidelines_a_copy_once_and_keeps_its_own_numbers() {
     let [mut node, witness] = [1, 2].map(TestNode::new);
     node.meet(&witness).await;
     let original = node.copy();
@@ -232,10 +232,10 @@ async fn witness_fences_a_copy_once_and_keeps_its_own_numbers() {
     // The copy has every number that the witness knows.
     node.start_from(original.clone());
     let report = |node: &TestNode| node.integrity.report(witness.id, &[]);
-    let fence = witness.integrity.fence_for(node.id, &report(&node)).unwrap();
-    node.integrity.receive(witness.id, &fence, SenderStatus::Current, &[]).await.unwrap();
+    let sideline = witness.integrity.sideline_for(node.id, &report(&node)).unwrap();
+    node.integrity.receive(witness.id, &sideline, SenderStatus::Current, &[]).await.unwrap();
     assert_eq!(node.gate().fault(), Some(Fault::RolledBack));
-    assert!(witness.integrity.fence_for(node.id, &report(&node)).is_none());
+    assert!(witness.integrity.sideline_for(node.id, &report(&node)).is_none());
 
     let status = witness.integrity.sender_status(node.id, &report(&node), true);
     assert_eq!(status, SenderStatus::OnProbation);
@@ -261,7 +261,7 @@ async fn entries_that_a_known_rollback_has_lost_are_not_reported_again() {
     node.start_from(node.copy());
     assert!(is_checked(&node, 1, 9));
 
-    node.integrity.fence(0);
+    node.integrity.sideline(0);
     node.integrity.accept_rollback();
     node.start_from(node.copy());
     assert!(!is_checked(&node, 1, 9));
@@ -273,10 +273,10 @@ async fn entries_that_a_known_rollback_has_lost_are_not_reported_again() {
 }
 
 #[tokio::test]
-async fn peer_verifies_a_fenced_node_again_once_it_has_stored_a_raised_number() {
+async fn peer_verifies_a_sidelined_node_again_once_it_has_stored_a_raised_number() {
     let [node, peer] = [1, 2].map(TestNode::new);
     node.meet(&peer).await;
-    node.integrity.fence(0);
+    node.integrity.sideline(0);
     peer.send(&node).await;
     assert!(!node.integrity.is_verified(peer.id));
 

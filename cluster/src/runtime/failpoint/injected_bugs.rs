@@ -109,7 +109,7 @@ pub enum Bug {
     /// A follower answers in a joint membership, as if the new voters were the only ones.
     AnswersInJointMembership,
     /// A follower answers although its records are disputed.
-    AnswersWhileFenced,
+    AnswersWhileSidelined,
     /// A follower answers a claim although the leader has a record of its key.
     FollowerGrantsTakenKey,
     /// A leader's announcement renews its lease.

@@ -1,13 +1,13 @@
-//! Tracks the processes that this node turns away, so that each is fenced on its own disk.
+//! Tracks the processes that this node turns away, so that each is sidelined on its own disk.
 //!
 //! Suppose that the old host of node 2 boots while the real node 2 is running. Rejecting the old
 //! host is not enough: an old release may forget a rejection when it restarts, or even
-//! ignore it. But all releases *fence* their data directory, which means marking it as rolled
+//! ignore it. But all releases *sideline* their data directory, which means marking it as rolled
 //! back, when an integrity report shows that the directory is outdated.
 //!
 //! So when such a process dials this node, this node first admits it as a *suspect*, on a
-//! connection that serves only integrity reports. `node::examination` uses that connection to fence
-//! the suspect, and to check whether the suspect has served in a split brain. That is the
+//! connection that serves only integrity reports. `node::examination` uses that connection to
+//! sideline the suspect, and to check whether the suspect has served in a split brain. That is the
 //! *examination*. Once it has ended, the suspect's handshakes are rejected.
 //!
 //! A process can be rejected before its examination, for example if this node dialed it. A rejected

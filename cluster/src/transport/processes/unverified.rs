@@ -1,10 +1,10 @@
 //! Keeps the alerts about clones that may have served in a split brain.
 //!
 //! Suppose that the old hosts of nodes 2 and 3 boot, reach only each other, and serve requests as a
-//! separate cluster. Later one of them reaches node 1, which fences it. The clone reports that it
-//! has granted keys since it started without one of its peers. Node 1 tries to check that against
-//! its own log checksums, but they may no longer reach back to the end of the clone's log. Node 1
-//! then keeps serving, and raises an alert.
+//! separate cluster. Later one of them reaches node 1, which sidelines it. The clone reports that
+//! it has granted keys since it started without one of its peers. Node 1 tries to check that
+//! against its own log checksums, but they may no longer reach back to the end of the clone's log.
+//! Node 1 then keeps serving, and raises an alert.
 //!
 //! The alert remains after the clone has stopped, because this cluster still lacks any keys that
 //! the clone has granted. It is kept in memory, until an operator dismisses it or this process
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{DUPLICATES_MAX, Processes, SuspectId};
 use crate::types::NodeId;
 
-/// A fenced process that may have granted keys in a split brain. A node could not compare the
+/// A sidelined process that may have granted keys in a split brain. A node could not compare the
 /// process's log with its own to find out.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -160,7 +160,7 @@ fn a_follower_that_has_lost_a_record_does_not_grant_its_key() {
 /// gets the entries of the commands that it has forwarded by then.
 #[test]
 fn a_replica_whose_records_are_disputed_does_not_answer() {
-    assert_found(Bug::AnswersWhileFenced, async |stage| {
+    assert_found(Bug::AnswersWhileSidelined, async |stage| {
         let taken = damage_follower(&stage).await;
         stage.withhold(FOLLOWER, &[IntegrityReports]);
         stage.world.network.withhold(id(FOLLOWER), id(LEADER), &[IntegrityReports]);
@@ -169,8 +169,8 @@ fn a_replica_whose_records_are_disputed_does_not_answer() {
         let (retried, others) = taken.split_at(8);
         retried.iter().for_each(|name| drop(stage.claim(FOLLOWER, name, 2)));
 
-        // A fenced replica names no leader.
-        let is_fenced =
+        // A sidelined replica names no leader.
+        let is_sidelined =
             || stage.client(FOLLOWER).status().shards.iter().all(|shard| shard.leader.is_none());
         let removals = others.iter().zip(0..).map(async |(name, position)| {
             sleep(ROUND_TRIP / 4 * position).await;
@@ -178,10 +178,10 @@ fn a_replica_whose_records_are_disputed_does_not_answer() {
             // A sound replica finds the fence stale, and the follower finds no record.
             let removal = Command::Forget { name: name_of(name), fence: Fence::from_number(0) };
             let answer = stage.submit(FOLLOWER, removal).await;
-            answer.is_some_and(|answer| answer.outcome == Outcome::Conflict) && is_fenced()
+            answer.is_some_and(|answer| answer.outcome == Outcome::Conflict) && is_sidelined()
         });
-        let answered_while_fenced = join_all(removals).await;
-        assert!(is_fenced());
-        answered_while_fenced.contains(&true)
+        let answered_while_sidelined = join_all(removals).await;
+        assert!(is_sidelined());
+        answered_while_sidelined.contains(&true)
     });
 }

@@ -129,7 +129,7 @@ impl Scene {
 }
 
 #[test]
-fn former_hosts_stay_fenced_when_they_restart_without_their_witness() {
+fn former_hosts_stay_sidelined_when_they_restart_without_their_witness() {
     play_after_move(&[PROCESS_IDS - 1, SUPPORTED], async |scene, former| {
         boot(former).await;
         stay_out(former).await;
@@ -178,7 +178,7 @@ fn original_returns_beside_its_former_host_although_there_is_no_quorum_without_i
 }
 
 #[test]
-fn second_cluster_that_has_granted_nothing_is_fenced_and_stops_nobody() {
+fn second_cluster_that_has_granted_nothing_is_sidelined_and_stops_nobody() {
     for restarts_witness in [false, true] {
         play_after_move(&[SUPPORTED], async |scene, former| {
             scene.form_second_cluster(former).await;
@@ -223,7 +223,7 @@ fn second_cluster_without_self_reports_that_has_granted_keys_stops_the_originals
 }
 
 #[test]
-fn second_cluster_beyond_the_checksums_is_fenced_and_reported() {
+fn second_cluster_beyond_the_checksums_is_sidelined_and_reported() {
     play_after_move(&[SUPPORTED], async |scene, former| {
         scene.form_second_cluster(former).await;
         grant_keys_at(&former[0]).await;

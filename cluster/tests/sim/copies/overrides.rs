@@ -61,7 +61,7 @@ impl Scene {
             self.world.host(node).lock().await.roll_back(copy);
         }
         self.world.start_all().await;
-        until("both are fenced", || {
+        until("both are sidelined", || {
             MOVED.iter().all(|node| says(&self.client(*node), ROLLED_BACK))
         })
         .await;
