@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 /// evidence. The order of the variants is part of the log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ReleaseEvidence {
-    /// The command was converted from a released type. No other crate can construct this variant.
+    /// The command was converted from the untagged format. No other crate can construct this
+    /// variant.
     #[non_exhaustive]
     Unstated,
     /// No byte of the request was sent under the grant.

@@ -75,8 +75,8 @@ pub struct JournalClaim {
     pub is_background: bool,
     /// Who would make the attempt. It is unset before feature version 10.
     pub sender: Option<Sender>,
-    /// Whether a new request gets a pin. Only claims in a stored log, or from a process of 0.12.0,
-    /// lack it.
+    /// Whether a new request gets a pin. Only claims in a stored log, or from before feature
+    /// version 19, lack it.
     pub is_required: bool,
     /// Whether a request whose journal has no pin waits for an operator. Nothing shows in which
     /// database its steps are. It needs feature version 19.

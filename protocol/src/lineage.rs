@@ -400,7 +400,7 @@ impl Generation {
             key_fence: (!handover.changes_key()).then(|| self.key_fence()),
             journal: self.journal.clone().filter(|_| !handover.ends_journal()).map(
                 |mut journal| {
-                    // Replicas of release 0.5.0, which has no `began`, keep nothing of the steps.
+                    // Feature version 9 has no `began`, and its logs keep nothing of the steps.
                     journal.steps =
                         journal.began.map_or_else(Steps::default, |_| journal.steps.outline());
                     journal

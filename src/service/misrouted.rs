@@ -150,8 +150,8 @@ fn is_misrouted(
     let header = |name: &str| first.response.headers.iter().find(|it| it.name == name);
     let is_shadow = claim.name == claim.name.clone().observed();
     if let Some(mark) = header(SHADOW_MARK).filter(|_| is_shadow) {
-        // Release 0.5.0 marked the response to a listed path with the digest of the path's outline,
-        // which all its variants share. Such a response stays valid for every variant.
+        // Feature version 9 marked the response to a listed path with the digest of the path's
+        // outline, which all its variants share. Such a response stays valid for every variant.
         return ![digest(sent), digest(&variant::outline(sent))].contains(&mark.value);
     }
     let details = match stored.recorded_attempts().last() {

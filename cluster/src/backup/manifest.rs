@@ -122,8 +122,6 @@ impl Manifest {
         }
     }
 
-    /// Uses an old format if one holds the manifest, so that the earlier release can restore a
-    /// backup that was taken during an upgrade.
     pub(super) fn encode(&self) -> Vec<u8> {
         seal(MAGIC, codec::ENVELOPE, self)
     }

@@ -362,7 +362,7 @@ pub(super) fn report(
         Marker::Complete if let Some(journal) = &generation.journal => {
             let finished = generation.clone().with_journal(|journal| {
                 journal.is_restored = false;
-                // Release 0.5.0 sends an earlier attempt's report here, which has no `began`.
+                // A log of feature version 9 has an earlier attempt's report here, without `began`.
                 if steps.is_some_and(|report| report.began.is_some()) {
                     journal.note_marker(grant.fence, steps);
                 }

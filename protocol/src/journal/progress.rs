@@ -7,7 +7,7 @@ use crate::cause::Cause;
 use crate::steps::{Report, Step};
 
 /// What the reader of a response needs to know about its grant. Middleware's handles carry it as
-/// JSON, and those of release 0.5.0 have only the first field.
+/// JSON, and those of feature version 9 have only the first field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Expectation {
     /// See [`Journal::may_have_begun`].
@@ -84,8 +84,8 @@ pub enum Miss {
     /// The attempt could only continue a journal, and the pinned database has none.
     #[serde(serialize_with = "crate::envelope::unit_since::<11, _>")]
     Absent,
-    /// The library wants the prefix for an ordinary attempt. Only a process of 0.12.0 or a stored
-    /// log has this variant.
+    /// The library wants the prefix for an ordinary attempt. Only a process of the previous release
+    /// or a stored log has this variant.
     #[serde(serialize_with = "crate::envelope::unit_since::<11, _>")]
     NeedsPrefix,
     /// A rejection of the ordinary path without a marker, as by a proxy. No earlier attempt has

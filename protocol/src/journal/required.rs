@@ -159,7 +159,7 @@ fn is_later_timeline(later: &str, former: &str) -> bool {
     split(later).zip(split(former)).is_some_and(|(new, old)| new.0 == old.0 && new.1 > old.1)
 }
 
-/// Whether `pin` is the MariaDB identity `id` without the part that release 0.7.0 has added.
+/// Whether `pin` is the MariaDB identity `id` in its short form, which stored pins can have.
 fn is_short_form(pin: &str, id: &str) -> bool {
     pin.split('-').count() == 3 && id.rsplit_once('-').is_some_and(|(short, _)| short == pin)
 }

@@ -33,7 +33,7 @@ pub(crate) struct AdviceList {
     /// Ordered by route.
     pub(crate) advice: Vec<AdviceView>,
     /// The routes that had writes in the last day at most. Those that need attention come first,
-    /// and among them those that move money. Releases before 0.10.0 omit it.
+    /// and among them those that move money.
     #[serde(default)]
     pub(crate) routes: Option<Vec<RouteView>>,
     /// The operations with `money` that had no request. Their `match` may be wrong.

@@ -18,8 +18,7 @@ pub(crate) struct BackupView {
     /// Why the latest update failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
-    /// It has keys that the cluster lacks, and continues only in a new location. Releases before
-    /// 0.11.0 omit it.
+    /// It has keys that the cluster lacks, and continues only in a new location.
     #[serde(default)]
     pub(crate) stopped: bool,
 }

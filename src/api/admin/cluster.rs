@@ -58,11 +58,9 @@ pub(crate) struct ClusterView<'a> {
     /// Present if the cluster has a continuous backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) backup: Option<BackupView>,
-    // Releases before 0.9.0 do not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) storage: Option<StorageView>,
     pub(crate) clock: ClockView,
-    // Releases before 0.7.0 do not report it.
     #[serde(default)]
     pub(crate) network: NetworkView,
     /// A node lists those of every process, and a standalone gateway only its own.
@@ -74,7 +72,6 @@ pub(crate) struct ClusterView<'a> {
     /// The certificates that expire within 30 days. A standalone gateway lists only its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) expiring_certificates: Vec<CertificateView>,
-    // Release 0.1.0 does not report it.
     #[schema(value_type = FeatureVersionView)]
     pub(crate) feature_version: Option<FeatureVersionView>,
     /// Present while records of earlier policies are draining.

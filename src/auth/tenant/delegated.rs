@@ -10,7 +10,7 @@ use crate::config::{Callers, CredentialSource};
 use crate::net::listener::Client;
 use crate::problem::Problem;
 
-/// The longest token that releases up to 0.12.0 verify beside passthrough or forward auth.
+/// The longest token that is verified beside passthrough or forward auth before feature version 18.
 const SHORT_TOKEN_BYTES_MAX: usize = 8 * 1024;
 
 /// Whether `Authorization` has more than [`SHORT_TOKEN_BYTES_MAX`] after its scheme.
@@ -37,8 +37,8 @@ impl Tenants {
 
     /// Whether the request's token is left to passthrough or forward auth because it is long.
     ///
-    /// Releases up to 0.12.0 name its records after that method. Only previous key schemes, and a
-    /// cluster that may still have such a process, do the same.
+    /// Before feature version 18, its records are named after that method. Only previous key
+    /// schemes, and a cluster that has yet to reach that version, do the same.
     pub(super) fn delegates_long_token(&self, headers: &HeaderMap) -> bool {
         let auth = &self.shared.auth;
         auth.skips_long_tokens && auth.delegates() && has_long_token(headers)

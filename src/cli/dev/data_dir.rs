@@ -18,7 +18,7 @@ use crate::service::encryption::Encryption;
 /// The size of the generated cluster secret.
 const SECRET_BYTES: usize = 32;
 
-/// The shard count of a directory that records none, as those of 0.2.0 and earlier.
+/// The shard count of a directory that records none.
 const UNRECORDED_SHARDS: u16 = 16;
 
 pub(super) const KEY_FILE: &str = "records.key";

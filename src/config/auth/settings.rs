@@ -21,8 +21,9 @@ pub(crate) struct AuthSettings {
     pub(crate) api_key_header: Option<HeaderName>,
     /// Whether a verified tenant must also have a `[[tenant]]` entry.
     pub(crate) rejects_unlisted: bool,
-    /// Whether the policy names records as releases up to 0.12.0 do, which leave a long token to
-    /// passthrough or forward auth. The text does not show this, but the cluster's namings do.
+    /// Whether the policy names records as the feature versions before 18 do, which leave a long
+    /// token to passthrough or forward auth. The text does not show this, but the cluster's namings
+    /// do.
     pub(crate) skips_long_tokens: bool,
 }
 
@@ -211,7 +212,7 @@ impl AuthSettings {
         }
     }
 
-    /// Whether a long token names another caller than it did in releases up to 0.12.0, or would.
+    /// Whether a long token names another caller than it did before feature version 18, or would.
     pub(crate) fn has_tokens_beside_delegate(&self) -> bool {
         self.jwt.is_some() && self.delegates()
     }

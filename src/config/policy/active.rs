@@ -173,7 +173,7 @@ fn reject_if(is_disabled: bool) -> Result<(), Problem> {
     ))
 }
 
-/// Release 0.1.0 read `{*name}` as one segment, and named the keys of longer paths after those
+/// Feature version 5 read `{*name}` as one segment, and named the keys of longer paths after those
 /// paths. Widening such a route renames them, so only applying the policy again may do it.
 impl Policy {
     /// The routes that match the rest of the path.
@@ -181,7 +181,7 @@ impl Policy {
         self.operations.iter().filter_map(|it| it.route.as_ref()).filter(|it| it.has_rest())
     }
 
-    /// Warns of each `{*name}` route in a stored policy that release 0.1.0 activated.
+    /// Warns of each `{*name}` route in a stored policy that was activated under feature version 5.
     pub(crate) fn rest_route_warnings(&self, file: &Path) -> Vec<Diagnostic> {
         let warning = |route: &Route| {
             let message = format!(

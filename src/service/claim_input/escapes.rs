@@ -18,7 +18,7 @@ const SEPARATORS: [char; 2] = ['&', ';'];
 pub(super) enum Escapes {
     AsSent,
     Normalized,
-    /// The form of the second digests that 0.12.0 has stored.
+    /// The form of the second digests that were stored before feature version 18.
     NormalizedInQuery,
 }
 

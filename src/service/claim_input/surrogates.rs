@@ -27,7 +27,7 @@ impl ClaimContent {
         }
     }
 
-    /// Whether the query alone may have given a record of 0.12.0 its second digest.
+    /// Whether the query alone may have given a record of feature version 17 its second digest.
     fn has_escaped_query(&self) -> bool {
         let Self::Request(request) = self else { return false };
         let usual = escapes::normalized(request.compared_target());

@@ -61,8 +61,8 @@ impl Kind {
         }
     }
 
-    /// The terms under which the index may have `value`. Records of 0.12.0 have their references
-    /// there with any spaces around them.
+    /// The terms under which the index may have `value`. Records of feature version 17 have their
+    /// references there with any spaces around them.
     pub(crate) fn terms(self, value: &str) -> impl Iterator<Item = u64> + use<> {
         let compared = term(&self.stored(value));
         let exact = (self == Self::Reference).then(|| term(&truncated(value, VALUE_BYTES_MAX)));

@@ -20,7 +20,7 @@ pub(crate) fn header(journal: &Journal, stores: bool) -> String {
     } else {
         journal.to_string()
     };
-    // A handler that was written for 0.4.0 may look for `restored` at the end.
+    // A handler that parses the header itself may look for `restored` at the end.
     value.insert_str(value.find("; restored").unwrap_or(value.len()), &conditions(journal, stores));
     if let finished @ 1.. = journal.steps.finished() {
         value += &format!("; finished={finished}");

@@ -1,10 +1,10 @@
 //! Finds the other paths under which a previous key scheme may have stored a request.
 //!
 //! A record's name can include the request's path, and a retry may use a different path than the
-//! first attempt did. Suppose that an earlier release stored `POST /Pay/7/` under exactly that
-//! path. Today, that path is a variant of the route `POST /pay/{id}`. A retry to `/pay/7` must find
-//! the old record, or the payment runs again. The same is true if the first attempt used an alias,
-//! or a route that the operation has since left.
+//! first attempt did. Suppose that a cluster of feature version 8 stored `POST /Pay/7/` under
+//! exactly that path. Today, that path is a variant of the route `POST /pay/{id}`. A retry to
+//! `/pay/7` must find the old record, or the payment runs again. The same is true if the first
+//! attempt used an alias, or a route that the operation has since left.
 //!
 //! A path has too many variants to try them all. A request tries the usual ones, such as the path
 //! with a trailing slash. The census collects the unusual ones that records really have, in
