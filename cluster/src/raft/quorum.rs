@@ -8,7 +8,9 @@ use super::types::TypeConfig;
 
 /// The time since a quorum last acknowledged this leader, or `None` if none ever has.
 pub(super) fn silence(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
-    let alone = metrics.membership_config.voter_ids().all(|voter| voter == metrics.id);
+    // Every request comes here, and `voter_ids` would build a set.
+    let mut voters = metrics.membership_config.membership().get_joint_config().iter().flatten();
+    let alone = voters.all(|voter| *voter == metrics.id);
     if metrics.state.is_leader() && alone {
         // A sole voter is its own quorum, but Raft does not update the metric while idle.
         return Some(Duration::ZERO);

@@ -95,11 +95,11 @@ impl CompactClaim {
     fn of(claim: &Claim) -> Option<Self> {
         let Claim {
             name: _,
-            operation,
+            ref operation,
             holder,
             seen,
-            print,
-            search_terms,
+            ref print,
+            ref search_terms,
             provisional,
             quarantine: None,
             lease,
@@ -109,13 +109,22 @@ impl CompactClaim {
             lookup_max_age,
             naming,
             token,
-            journal,
-        } = claim.clone()
+            ref journal,
+        } = *claim
         else {
             return None;
         };
-        let request = Request { token, holder, print, terms, lease, operation, search_terms };
+        let request = Request {
+            token,
+            holder,
+            print: print.clone(),
+            terms,
+            lease,
+            operation: operation.clone(),
+            search_terms: search_terms.clone(),
+        };
         let request = request.compact()?;
+        let journal = journal.clone();
         Some(Self { request, seen, naming, provisional, lookup_max_age, journal, caller_tag_bytes })
     }
 
