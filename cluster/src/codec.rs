@@ -97,7 +97,6 @@
 //! its format. Record store keys are in `storage::records::keys`.
 
 mod encoding;
-mod messages;
 pub(crate) mod sealed;
 mod versions;
 

@@ -21,6 +21,7 @@ mod control;
 mod flow;
 mod health;
 mod links;
+mod messages;
 pub mod meta;
 mod node;
 mod packing;

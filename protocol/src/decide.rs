@@ -309,7 +309,7 @@ impl Generation {
         let Tombstone { watermark, keep_until, history } = tombstone;
         let state = State::Forgotten { until: watermark.time };
         let released = Self { holder: None, history, ..self.in_state(state).provisional(false) };
-        // The legacy format stores a release inside the trail.
+        // The untagged format stores a release inside the trail.
         Self { release: Some(Release { watermark, keep_until }), ..released.with_trail(|_| {}) }
             .into()
     }

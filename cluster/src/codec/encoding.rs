@@ -34,7 +34,7 @@ pub(crate) struct CompactForm<T> {
 }
 
 /// A value that consists of envelopes. The implementations are in [`untagged`](crate::untagged) for
-/// stored values, and in [`messages`](super::messages) for the others.
+/// stored values, and in [`messages`](crate::messages) for the others.
 pub(crate) trait Enveloped: Serialize + DeserializeOwned {
     const COMPACT: Option<CompactForm<Self>> = None;
 

@@ -14,7 +14,9 @@ use super::wire::{self, WireLogId, WireVote};
 use crate::codec;
 use crate::meta;
 use crate::testing::formats::Format;
-use crate::untagged::metadata::{AnnexHead, HistoryHead, LayoutHead, OldProposal, PlainHead};
+use crate::testing::formats::untagged_metadata::{
+    AnnexHead, HistoryHead, LayoutHead, OldProposal, PlainHead,
+};
 
 pub(crate) fn formats() -> Vec<Format> {
     let append = Format::of::<wire::AppendHead, { codec::APPEND }>("append");

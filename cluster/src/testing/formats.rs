@@ -11,6 +11,7 @@ use crate::capacity::StorageReport;
 use crate::health::queue::QueueReport;
 use crate::health::services::Passes;
 use crate::health::traffic::{Level, Offers};
+pub(crate) use crate::untagged::metadata as untagged_metadata;
 use crate::{backup, codec, control, raft, router, storage, transport};
 
 /// A storage or wire format.

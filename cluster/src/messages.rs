@@ -2,7 +2,7 @@
 
 use protocol::{Claim, CommandOutput};
 
-use super::{CompactForm, Enveloped};
+use crate::codec::{CompactForm, Enveloped};
 use crate::compact;
 use crate::control::metadata::ForwardChange;
 use crate::control::queries::Answer;
