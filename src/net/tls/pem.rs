@@ -14,6 +14,7 @@ use super::{TlsError, provider};
 use crate::net::text_file;
 
 const BYTES_MAX: usize = 64 << 20;
+const BEGIN: &[u8] = b"-----BEGIN ";
 
 /// Why a PEM file is unusable. No variant holds an error of the parser, which can quote a key.
 #[derive(Debug, Error)]
@@ -93,24 +94,38 @@ fn unreadable(file: &Path, what: &'static str) -> impl FnOnce(PemError) -> TlsEr
 
 fn sections(file: &Path) -> Result<Vec<Pem>, PemError> {
     // Bytes, not a string: the text between sections may be in any encoding.
-    let text = text_file::decode_bytes(File::open(file)?, BYTES_MAX)?;
+    let whole = text_file::decode_bytes(File::open(file)?, BYTES_MAX)?;
+    let text = lines_of_sections(&whole).join(&b'\n');
 
-    // The parser ignores what precedes BEGIN on its line, so it would trust a CA that is commented
-    // out. It also takes a blank line for the end of a section's headers.
-    let lines = text.split(|byte| b"\r\n".contains(byte)).map(<[u8]>::trim_ascii);
-    let lines: Vec<_> =
-        lines.filter(|line| line.first().is_some_and(|byte| *byte != b'#')).collect();
-    let text = lines.join(&b'\n');
-
-    let count = |words: &str| memmem::find_iter(&text, words).count();
-    let begun = count("-----BEGIN ");
+    let begun = memmem::find_iter(&text, BEGIN).count();
+    let has = |words: &str| memmem::find(&whole, words.as_bytes()).is_some();
     match pem::parse_many(&text) {
-        _ if begun == 0 && text.contains(&0) => Err(PemError::NotText),
+        _ if begun == 0 && whole.contains(&0) => Err(PemError::NotText),
         // The parser silently drops a last section that is cut off.
-        Ok(sections) if sections.len() == begun => Ok(sections),
+        Ok(sections) if begun > 0 && sections.len() == begun => Ok(sections),
         // OpenSSL's older format, whose headers are not Base64.
-        _ if count("Proc-Type: 4,ENCRYPTED") > 0 => Err(PemError::Passphrase),
-        _ if count(r"\n-----END ") > 0 => Err(PemError::EscapedLineBreaks),
+        _ if has("Proc-Type: 4,ENCRYPTED") => Err(PemError::Passphrase),
+        _ if has(r"\n-----END ") => Err(PemError::EscapedLineBreaks),
+        _ if begun == 0 => Ok(Vec::new()),
         _ => Err(PemError::Damaged),
     }
+}
+
+/// The lines that belong to sections. People disable a CA by putting any text before its BEGIN
+/// line, and the parser would ignore that text and trust the CA.
+fn lines_of_sections(text: &[u8]) -> Vec<&[u8]> {
+    let mut lines = Vec::new();
+    let mut is_inside = false;
+    for line in text.split(|byte| b"\r\n".contains(byte)) {
+        // Files that were joined keep their marks.
+        let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
+        is_inside |= line.starts_with(BEGIN) && !line.starts_with(b"-----BEGIN PGP ");
+        // The parser takes a blank line for the end of a section's headers.
+        if is_inside && !line.trim_ascii().is_empty() {
+            lines.push(line.trim_ascii());
+        }
+        // The next section may begin on the same line.
+        is_inside &= memmem::rfind(line, b"-----END ") <= memmem::rfind(line, BEGIN);
+    }
+    lines
 }

@@ -70,7 +70,8 @@ fn chain_is_read_whole_however_its_files_were_joined() {
     let authority = Authority::new();
     let leaf_file = authority.server(None).cert_file;
     let [leaf, ca] = [&leaf_file, &authority.ca_file()].map(|it| fs::read_to_string(it).unwrap());
-    let commented: String = ca.lines().map(|line| format!("# {line}\n")).collect();
+    let commented = |mark| String::from_iter(ca.lines().map(|line| format!("{mark} {line}\n")));
+    let signature = "-----BEGIN PGP SIGNATURE-----\n\nAQ==\n=abcd\n-----END PGP SIGNATURE-----\n";
     for (text, expected) in [
         (format!("{leaf}{ca}"), 2),
         (format!("{}{ca}", leaf.trim_end()), 2),
@@ -78,7 +79,13 @@ fn chain_is_read_whole_however_its_files_were_joined() {
         (format!("{}{ca}", leaf.trim_end()).replace('\n', "\r\n"), 2),
         (format!("{leaf}\u{feff}{ca}"), 2),
         (format!("{leaf}{ca}").replace('\n', "\n\n"), 2),
-        (format!("{leaf}{commented}"), 1),
+        (format!("{leaf}{}", commented("#")), 1),
+        (format!("{leaf}{}", commented(";")), 1),
+        (format!("{leaf}REVOKED {ca}"), 1),
+        (format!("{leaf}  {ca}"), 1),
+        (format!("{leaf}\u{feff}#{ca}"), 1),
+        (format!("Paste from -----BEGIN CERTIFICATE----- on:\n{leaf}"), 1),
+        (format!("{leaf}{signature}"), 1),
         (format!("{leaf}#{ca}"), 1),
     ] {
         for bytes in accepted_forms(&text) {
