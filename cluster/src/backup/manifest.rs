@@ -126,6 +126,16 @@ impl Manifest {
         seal(MAGIC, codec::ENVELOPE, self)
     }
 
+    /// The untagged encoding, if `dir` has the same records in that format. A restore only notes its
+    /// epoch there, and the release that took the backup must still read it for a way back.
+    fn encode_as_stored(&self, dir: &Path) -> Option<Vec<u8>> {
+        let stored = untagged::decode(&fs::read(dir.join(FILE)).ok()?).ok()?;
+        let has_same_records = stored.without_placeholders().in_the_past().shards == self.shards;
+        let bytes = untagged::encode(self);
+        let is_whole = untagged::decode(&bytes).is_ok_and(|decoded| decoded == *self);
+        (has_same_records && is_whole).then_some(bytes)
+    }
+
     /// Drops the empty entries that earlier releases of `recover` wrote for shards that the node
     /// had no replica of, so that those shards count as missing.
     fn without_placeholders(mut self) -> Self {
@@ -215,8 +225,9 @@ impl Manifest {
     /// Replaces the manifest in `dir` atomically and durably.
     pub(super) fn write(&self, dir: &Path) -> Result<(), BackupError> {
         let (temporary, path) = (dir.join(TEMPORARY), dir.join(FILE));
+        let bytes = self.encode_as_stored(dir).unwrap_or_else(|| self.encode());
         let mut file = create(&temporary)?;
-        let written = file.write_all(&self.encode()).and_then(|()| file.sync_all());
+        let written = file.write_all(&bytes).and_then(|()| file.sync_all());
         written.map_err(failed("write", &temporary))?;
         fs::rename(&temporary, &path).map_err(failed("rename to", &path))?;
         sync(dir)

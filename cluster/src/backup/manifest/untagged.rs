@@ -1,4 +1,4 @@
-//! Reads the manifest formats without tagged sections. Each appends fields to the one before.
+//! The manifest formats without tagged sections. Each appends fields to the one before.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use protocol::machine::ShardExtension;
 
 use super::{MAGIC, Manifest, ManifestAnnex, Origin, ShardEntry};
 use crate::codec;
-use crate::codec::sealed::{SealedError, unseal};
+use crate::codec::sealed::{SealedError, seal, unseal};
 use crate::meta::{Constants, PolicyDocument, SealedConstants, ShardSet};
 use crate::raft::ShardState;
 
@@ -18,6 +18,28 @@ pub(crate) type WithConstants = (Plain, Constants);
 pub(crate) type Extended = (WithConstants, Vec<ShardExtension>, Option<Origin>, Bytes);
 pub(crate) type WithSets = (Extended, Vec<ShardSet>);
 pub(crate) type WithAnnex = (WithSets, SealedConstants, Option<Entry>);
+
+/// Writes the fields that these formats have, in the oldest one that holds them.
+pub(super) fn encode(it: &Manifest) -> Vec<u8> {
+    let entry = |it: &ShardEntry| (it.file.clone(), it.state, it.records, it.bytes, it.sha256);
+    let shards: BTreeMap<_, _> = it.shards.iter().map(|(id, shard)| (id, entry(shard))).collect();
+    let plain = (&it.cluster, it.shard_count, it.at, it.restored, &it.policy, shards);
+    let extensions: Vec<_> = it.shards.values().map(|shard| &shard.extension).collect();
+    let has_extensions = extensions.iter().any(|it| **it != ShardExtension::default());
+    let extended = (&plain, &it.constants, extensions, it.origin, &it.namings);
+    if it.annex != ManifestAnnex::default() {
+        let audit = it.annex.audit.as_ref().map(entry);
+        seal(MAGIC, codec::BACKUP_WITH_ANNEX, &(extended, &it.sets, &it.annex.sealed, audit))
+    } else if !it.sets.is_empty() {
+        seal(MAGIC, codec::BACKUP_WITH_SETS, &(extended, &it.sets))
+    } else if it.origin.is_some() || !it.namings.is_empty() || has_extensions {
+        seal(MAGIC, codec::EXTENDED_BACKUP, &extended)
+    } else if !it.constants.is_empty() {
+        seal(MAGIC, codec::BACKUP_WITH_CONSTANTS, &(&plain, &it.constants))
+    } else {
+        seal(MAGIC, codec::BACKUP, &plain)
+    }
+}
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Manifest, SealedError> {
     match bytes.get(MAGIC.len()).copied() {
@@ -62,7 +84,6 @@ fn with_annex((rest, sealed, audit): WithAnnex) -> Manifest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::sealed::seal;
 
     #[test]
     fn each_format_gives_the_fields_that_it_adds() {
@@ -86,5 +107,19 @@ mod tests {
         manifest.annex.sealed = [("b".into(), "c".into())].into();
         let stored: WithAnnex = ((stored, Vec::new()), manifest.annex.sealed.clone(), None);
         check(codec::BACKUP_WITH_ANNEX, &stored, &manifest);
+    }
+
+    #[test]
+    fn restore_leaves_a_manifest_in_its_format() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join(crate::backup::manifest::FILE);
+        let manifest = Manifest { shard_count: 4, ..Manifest::default() };
+        let restored = Manifest { restored: 1, ..manifest.clone() };
+        for stored in [encode(&manifest), manifest.encode()] {
+            std::fs::write(&file, &stored).unwrap();
+            restored.write(folder.path()).unwrap();
+            assert_eq!(std::fs::read(&file).unwrap()[MAGIC.len()], stored[MAGIC.len()]);
+            assert_eq!(Manifest::read(folder.path()).unwrap().unwrap(), restored);
+        }
     }
 }

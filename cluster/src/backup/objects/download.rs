@@ -201,12 +201,19 @@ async fn commit_copy(
 ) -> Result<Index, BackupError> {
     probe(store).await?;
     for _ in 0..CONFLICTS_MAX {
-        let (number, mut index, metadata) = newest(store).await?;
+        let (number, mut index, _) = newest(store).await?;
         index.restored = epoch(index.restored).ok_or(BackupError::Epochs)?;
         // The copy has a random name, which tells this index from that of a simultaneous restore.
-        index.garbage.insert(index.metadata.name());
-        index.metadata = Part::put(store, number, metadata.encode()).await?;
-        if index.commit(store, number + 1).await?.is_some() {
+        let replaced = index.metadata;
+        index.metadata = Part::put(store, number, replaced.get(store).await?.into()).await?;
+
+        // A cluster of any release may still write here. It must be able to read this index, or it
+        // would not answer, and would pass for stopped.
+        let encoded = index.encode_untagged().unwrap_or_else(|| {
+            index.garbage.insert(replaced.name());
+            index.encode()
+        });
+        if Index::commit(encoded, store, number + 1).await?.is_some() {
             return Ok(index);
         }
     }

@@ -133,7 +133,7 @@ impl Part {
         seal(PART_MAGIC, codec::BACKUP_PART, entries)
     }
 
-    async fn get(self, store: &dyn ObjectStore) -> Result<Bytes, BackupError> {
+    pub(super) async fn get(self, store: &dyn ObjectStore) -> Result<Bytes, BackupError> {
         let bytes = store.get(self.name()).await.map_err(store_failed("read", store))?;
         if xxhash_rust::xxh3::xxh3_64(&bytes) != self.checksum {
             return Err(store_unusable(store, format!("{} is damaged", self.name())));
@@ -240,14 +240,25 @@ impl Index {
         Ok(Self { metadata, at, restored, shards, ..Self::default() })
     }
 
-    /// Makes this the backup, as index `number`. Returns whether the previous index still exists,
+    pub(super) fn encode(&self) -> Vec<u8> {
+        seal(INDEX_MAGIC, codec::ENVELOPE, self)
+    }
+
+    /// The untagged encoding, unless the index has a field that this lacks.
+    pub(super) fn encode_untagged(&self) -> Option<Vec<u8>> {
+        let fixed = (self.metadata, self.at, self.restored, &self.shards);
+        let bytes = seal(INDEX_MAGIC, codec::BACKUP_INDEX, &fixed);
+        Self::decode(&bytes).is_ok_and(|decoded| decoded == *self).then_some(bytes)
+    }
+
+    /// Makes an encoded index the backup, as index `number`. Returns whether the previous index still exists,
     /// or `None` if another writer has got there first.
     pub(super) async fn commit(
-        &self,
+        encoded: Vec<u8>,
         store: &dyn ObjectStore,
         number: u64,
     ) -> Result<Option<bool>, BackupError> {
-        let bytes = Bytes::from(seal(INDEX_MAGIC, codec::ENVELOPE, self));
+        let bytes = Bytes::from(encoded);
         // A write can apply and still fail, and the store's own retry then finds it there.
         if let Err(error) = store.put(Self::name(number), bytes.clone(), true).await {
             match store.get(Self::name(number)).await {
@@ -289,7 +300,7 @@ impl Index {
 #[cfg(feature = "testing")]
 pub fn index_without_proofs(stored: &[u8]) -> Option<Bytes> {
     let index = Index { id: None, cursor_digests: BTreeMap::new(), ..Index::decode(stored).ok()? };
-    Some(seal(INDEX_MAGIC, codec::ENVELOPE, &index).into())
+    Some(index.encode().into())
 }
 
 pub(super) fn is_io(error: &BackupError, kind: ErrorKind) -> bool {

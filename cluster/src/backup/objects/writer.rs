@@ -404,7 +404,7 @@ impl<'a> Writer<'a> {
         let listed = self.index.part_names();
         self.index.garbage =
             self.cleanup.known.difference(&listed).take(GARBAGE_MAX).cloned().collect();
-        match self.index.commit(self.store, self.number + 1).await? {
+        match Index::commit(self.index.encode(), self.store, self.number + 1).await? {
             None => return Err(store_unusable(self.store, "in use by another process")),
             Some(true) => self.cleanup.known.extend([Index::name(self.number)]),
             // The store may have been emptied since the last round.
