@@ -12,7 +12,8 @@
 //! - A claim whose query has other escapes first adopts that fingerprint. *Prevents:* the same.
 //! - A claim with another credential is refused while a released request keeps its derived key.
 //!   It may be that request's retry after a token refresh, or another user's request. *Prevents:*
-//!   the retry gets a new key, or the other user gets the first one's payment.
+//!   the retry gets a new key, or the other user gets the first one's payment. An operator can
+//!   [drop](Handover::DropKeys) that key.
 //! - Any other claim gets a new identity, and the record keeps the released one. *Prevents:* the
 //!   provider answers with another request's payment, or the first request loses its key.
 //! - A holder's release returns the record to its released state. *Prevents:* a 429 or a refused
@@ -129,12 +130,16 @@ pub enum Handover {
         #[serde(serialize_with = "crate::envelope::since::<10, _, _>")]
         new_key: bool,
     },
+    /// Like `NewKey`, and also applies to a key that is already released. Its released requests
+    /// then lose their derived keys, so that any caller may use it.
+    #[serde(serialize_with = "crate::envelope::unit_since::<21, _>")]
+    DropKeys,
 }
 
 impl Handover {
     /// Whether the request's retry gets another derived key.
     pub const fn changes_key(self) -> bool {
-        matches!(self, Self::NewKey | Self::EndJournal { new_key: true })
+        matches!(self, Self::NewKey | Self::DropKeys | Self::EndJournal { new_key: true })
     }
 
     pub(crate) const fn ends_journal(self) -> bool {
@@ -445,6 +450,18 @@ impl Generation {
     pub fn keeps_rejection(&self) -> bool {
         let mut released = self.lineage.iter().flat_map(|lineage| &lineage.released);
         self.release.is_some() && released.any(|identity| identity.rejection().is_some())
+    }
+
+    /// Whether the key is free, but a released request's retry would get its derived key again.
+    pub fn keeps_derived_key(&self) -> bool {
+        let mut released = self.lineage.iter().flat_map(|lineage| &lineage.released);
+        self.release.is_some() && released.any(|identity| identity.key_fence.is_some())
+    }
+
+    /// Gives the retries of released requests new derived keys.
+    pub(crate) fn without_derived_keys(mut self) -> Self {
+        self.start_lineage().released.iter_mut().for_each(|identity| identity.key_fence = None);
+        self
     }
 
     /// Lets the retries of rejected requests start over.

@@ -126,8 +126,8 @@ impl Manifest {
         seal(MAGIC, codec::ENVELOPE, self)
     }
 
-    /// The untagged encoding, if `dir` has the same records in that format. A restore only notes its
-    /// epoch there, and the release that took the backup must still read it for a way back.
+    /// The untagged encoding, if `dir` has the same records in that format. A restore only notes
+    /// its epoch there, and the release that took the backup must still read it for a way back.
     fn encode_as_stored(&self, dir: &Path) -> Option<Vec<u8>> {
         let stored = untagged::decode(&fs::read(dir.join(FILE)).ok()?).ok()?;
         let has_same_records = stored.without_placeholders().in_the_past().shards == self.shards;

@@ -32,18 +32,20 @@ pub(super) fn resolve(
     let conflict = Decision::keep(Outcome::Conflict);
     let released = matches!(decree.verdict, Verdict::Released(_));
     let ends_journal = decree.handover.ends_journal();
-    let rejected = match row {
+    let drops_keys = decree.handover == Handover::DropKeys;
+    let free = match row {
         Row::Released(kept, _) if released && ends_journal && kept.keeps_rejection() => Some(kept),
+        Row::Released(kept, _) if released && drops_keys && kept.keeps_derived_key() => Some(kept),
         _ => None,
     };
-    let Some(generation) = current(row).or(rejected) else { return Some(conflict) };
+    let Some(generation) = current(row).or(free) else { return Some(conflict) };
     if generation.fence != fence {
         return None;
     }
-    let early = released && rejected.is_none() && context.now < generation.drained_at();
+    let early = released && free.is_none() && context.now < generation.drained_at();
     let is_unfinished = matches!(row, Row::Indeterminate(_))
         || matches!(row, Row::Over(..) if generation.journal.is_some());
-    if !(is_unfinished || rejected.is_some()) || (early && !decree.force) {
+    if !(is_unfinished || free.is_some()) || (early && !decree.force) {
         return Some(conflict);
     }
     let fence = context.next_fence;
@@ -60,9 +62,13 @@ pub(super) fn resolve(
         },
     );
     let outcome = Outcome::Resolved { fence };
-    if rejected.is_some() {
-        // Its journal is finished, so the next request replaces it under the same key.
-        let freed = Generation { history, ..generation.clone().without_rejections() };
+    if free.is_some() {
+        let freed = match drops_keys {
+            true => generation.clone().without_derived_keys(),
+            // Its journal is finished, so the next request replaces it under the same key.
+            false => generation.clone().without_rejections(),
+        };
+        let freed = Generation { history, ..freed };
         return Some(Decision::put(freed.freed(context), outcome).with_fence());
     }
     let generation =

@@ -275,17 +275,22 @@ impl World {
 
     fn release(mut self, number: u8) -> Option<Self> {
         let is_kept = self.bug != Bug::NothingHandedOver;
+        let fence = self.record(number)?.generation()?.fence;
+        self.resolve(number, fence, if is_kept { Handover::SameKey } else { Handover::None });
+        Some(self)
+    }
+
+    fn resolve(&mut self, number: u8, fence: Fence, handover: Handover) {
         let command = Command::Resolve {
             name: name(number),
-            fence: self.record(number)?.generation()?.fence,
+            fence,
             verdict: Verdict::Released(protocol::ReleaseEvidence::Operator),
             by: String::new(),
             reason: String::new(),
             force: true,
-            handover: if is_kept { Handover::SameKey } else { Handover::None },
+            handover,
         };
         self.apply(command, Some(Qualifier::KeepDetails));
-        Some(self)
     }
 
     fn renamed(self) -> Self {
@@ -428,6 +433,19 @@ fn refreshed_token_neither_shares_a_derived_key_nor_gets_a_second() {
     let start = |bug| World { bug, naming: Naming::Retired, ..World::default() };
     assert_eq!(explore(start(Bug::None), &requests), (BTreeSet::new(), GRANTS_MAX));
     assert!(explore(start(Bug::CallersNotCompared), &requests).0.contains(TWICE));
+}
+
+#[test]
+fn only_dropping_its_derived_key_lets_another_token_follow_a_released_request() {
+    let [first, refreshed] = [1, 2].map(|token| Sent { token, ..FIRST });
+    let [.., lost] = World::default().claim(first, true).holder_steps().unwrap();
+    let released = lost.release(0).unwrap();
+    for (handover, is_granted) in [(Handover::NewKey, false), (Handover::DropKeys, true)] {
+        let mut world = released.clone();
+        let fence = world.record(0).unwrap().occupant().unwrap().fence;
+        world.resolve(0, fence, handover);
+        assert_eq!(world.claim(refreshed, true).holder.is_some(), is_granted, "{handover:?}");
+    }
 }
 
 /// Logs from before feature version 16 hold such claims.

@@ -372,7 +372,11 @@ impl Slot {
         let Record::Live(generation) = record else { return None };
         let action = match standing(now, Some(record)) {
             RecordStatus::Indeterminate => ApprovalAction::Release,
-            RecordStatus::Released if generation.keeps_rejection() => ApprovalAction::Release,
+            RecordStatus::Released
+                if generation.keeps_rejection() || generation.keeps_derived_key() =>
+            {
+                ApprovalAction::Release
+            }
             // Forgetting is safe to repeat.
             RecordStatus::Completed | RecordStatus::Forgotten => ApprovalAction::Forget,
             _ => return None,

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
+use cluster::features::CALLER_TAGS;
 use cluster::{Certainty, SubmitError};
 use protocol::command::Verdict;
 use protocol::decide::{Context, decide};
@@ -228,7 +229,9 @@ async fn handover(
     let usual = if new_key { Handover::NewKey } else { Handover::SameKey };
     let record = backend.read(&target.name, call.deadline).await?.record;
     let Some(Record::Live(generation)) = &record else { return Ok(usual) };
+    let drops_keys = new_key && generation.keeps_derived_key() && backend.supports(CALLER_TAGS);
     match ending {
+        Ending::Release if drops_keys => Ok(Handover::DropKeys),
         Ending::Release => {
             // Only a new generation gets another derived key.
             let needs_generation = new_key && Details::of(&target.name, generation).is_key_derived;

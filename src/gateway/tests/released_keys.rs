@@ -1,8 +1,10 @@
 //! Tests who may use a key after an operator has released its unknown outcome.
 
+use std::time::Instant;
+
 use protocol::command::Verdict;
 use protocol::lineage::Handover;
-use protocol::{Command, ReleaseEvidence};
+use protocol::{Command, Outcome, Record, ReleaseEvidence};
 
 use super::callers::{ALICE, passthrough, post, reply};
 use super::client::Served;
@@ -20,11 +22,18 @@ async fn released(forwarded_key: &str, handover: Handover) -> (Served, Stub) {
     post(&served, ALICE, PAYMENT).await;
     served.backend.until(Kind::Unknown, 1).await;
 
+    release(&served, handover).await;
+    (served, api)
+}
+
+async fn release(served: &Served, handover: Handover) {
     let (name, fence) = served.backend.with_shard(|shard| {
-        let (name, record) = shard.records.iter().next().unwrap();
-        (name.clone(), record.generation().unwrap().fence)
+        let Some((name, Record::Live(generation))) = shard.records.iter().next() else {
+            panic!("no generation is stored");
+        };
+        (name.clone(), generation.fence)
     });
-    served.backend.decide(Command::Resolve {
+    let command = Command::Resolve {
         name,
         fence,
         verdict: Verdict::Released(ReleaseEvidence::Operator),
@@ -32,8 +41,9 @@ async fn released(forwarded_key: &str, handover: Handover) -> (Served, Stub) {
         reason: "not in the database".into(),
         force: true,
         handover,
-    });
-    (served, api)
+    };
+    let outcome = served.backend.submit(command, Instant::now()).await.unwrap().outcome;
+    assert!(matches!(outcome, Outcome::Resolved { .. }), "{outcome:?}");
 }
 
 #[tokio::test]
@@ -60,4 +70,14 @@ async fn request_that_cannot_lose_a_derived_key_runs() {
         post(&served, caller, body).await;
         assert_eq!(api.seen().len(), 2, "{forwarded_key}, {handover:?}, {caller}");
     }
+}
+
+#[tokio::test]
+async fn operator_can_drop_the_derived_key_after_the_release() {
+    let (served, api) = released("derived", Handover::SameKey).await;
+    release(&served, Handover::DropKeys).await;
+    post(&served, REFRESHED, PAYMENT).await;
+    let seen = api.seen();
+    assert_eq!(seen.len(), 2);
+    assert_ne!(seen[0].one("idempotency-key"), seen[1].one("idempotency-key"));
 }

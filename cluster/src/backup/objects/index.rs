@@ -251,8 +251,8 @@ impl Index {
         Self::decode(&bytes).is_ok_and(|decoded| decoded == *self).then_some(bytes)
     }
 
-    /// Makes an encoded index the backup, as index `number`. Returns whether the previous index still exists,
-    /// or `None` if another writer has got there first.
+    /// Makes an encoded index the backup, as index `number`. Returns whether the previous index
+    /// still exists, or `None` if another writer has got there first.
     pub(super) async fn commit(
         encoded: Vec<u8>,
         store: &dyn ObjectStore,
