@@ -80,6 +80,11 @@ impl<'a> Section<'a> {
         self.record(name, || Read::Text);
         let found = self.raw(name)?;
         match found.value {
+            // An error about such a path would quote the key.
+            DeValue::String(text) if name.ends_with("_file") && text.contains("-----BEGIN ") => {
+                self.wrong_value(name, "must be the path of a file, not its contents");
+                None
+            }
             DeValue::String(text) => Some(found.map(|_| &**text)),
             _ => self.wrong_type(name, &found, "a string"),
         }

@@ -244,3 +244,15 @@ fn pasted_characters_are_named() {
     }
     assert!(!findings("a = '\u{a0}' b # “c”").contains("U+"));
 }
+
+#[test]
+fn key_that_is_pasted_in_place_of_its_path_is_not_quoted() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("oncegate.toml");
+    let key = "-----BEGIN PRIVATE KEY-----\nMIIEsecret\n-----END PRIVATE KEY-----";
+    let text = format!("[api]\ntls = {{ cert_file = 'cert.pem', key_file = {key:?} }}\n");
+    std::fs::write(&file, text).unwrap();
+    let error = crate::config::Process::load(&file).unwrap_err().to_string();
+    assert!(error.contains("\"key_file\" must be the path of a file"), "{error}");
+    assert!(!error.contains("MIIEsecret"), "{error}");
+}

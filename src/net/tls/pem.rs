@@ -22,7 +22,7 @@ pub(crate) enum PemError {
     /// The file cannot be read.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The file has no section, and is not text.
+    /// The file, or a part of it, is not text.
     #[error("it is binary, such as DER, or its encoding is not UTF-8. Convert it to PEM in UTF-8")]
     NotText,
     /// The file was copied from a JSON string or an environment variable.
@@ -101,6 +101,8 @@ fn sections(file: &Path) -> Result<Vec<Pem>, PemError> {
     let has = |words: &str| memmem::find(&whole, words.as_bytes()).is_some();
     match pem::parse_many(&text) {
         _ if begun == 0 && whole.contains(&0) => Err(PemError::NotText),
+        // A file in UTF-16 was appended to another, and its sections would be left out.
+        _ if has("-\0B\0E\0G\0I\0N\0") => Err(PemError::NotText),
         // The parser silently drops a last section that is cut off.
         Ok(sections) if begun > 0 && sections.len() == begun => Ok(sections),
         // OpenSSL's older format, whose headers are not Base64.

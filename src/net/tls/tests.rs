@@ -132,11 +132,12 @@ fn error_names_the_mistake_in_a_file_and_quotes_nothing() {
     let ca = read(&authority.ca_file());
     let legacy_encryption = "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n";
     type Edit<'a> = &'a dyn Fn(String) -> String;
-    let edits: [(bool, Edit<'_>, &str); 12] = [
+    let edits: [(bool, Edit<'_>, &str); 13] = [
         (true, &|key| key[..100].to_owned(), "cut off"),
         // The parser's error for this one has the whole key as the section's label.
         (true, &|key| key.replacen("-----\n", "", 1) + &key, "damaged"),
         (true, &|key| key.chars().flat_map(|letter| [letter, '\0']).collect(), "not UTF-8"),
+        (false, &|leaf| leaf + &String::from_iter(ca.chars().flat_map(|c| [c, '\0'])), "UTF-8"),
         (false, &|leaf| format!("{leaf}{}", &ca[..200]), "cut off"),
         (false, &|leaf| format!("{}\n{ca}", &leaf[..200]), "cut off"),
         (false, &|leaf| format!("{leaf}{}", ca.replace('\n', "\\n")), "the two characters \\n"),
