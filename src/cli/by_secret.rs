@@ -60,7 +60,10 @@ async fn discover(process: &Process, remembered: Addresses) -> Result<Remote, Cl
             break;
         }
     }
-    Err(CliError::Message(format!("the cluster was not found within {waited} s")))
+    Err(CliError::Message(format!(
+        "the cluster was not found within {waited} s; a majority of its nodes must be running, \
+         with this release or the previous one"
+    )))
 }
 
 async fn has_metadata_within(remote: &Remote, timeout: Duration) -> bool {
