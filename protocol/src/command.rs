@@ -107,7 +107,7 @@ pub enum Command {
         evidence: ReleaseEvidence,
     },
     /// Releases the grant that a claim created, if it is still provisional. Needs feature version
-    /// 7. [`withdraw`](crate::untagged::command::Command::withdraw) explains why that is safe.
+    /// 7. [`withdraw`](crate::untagged::Command::withdraw) explains why that is safe.
     Withdraw {
         /// The record.
         name: RecordName,

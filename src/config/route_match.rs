@@ -59,7 +59,7 @@ impl<'a> RouteMatch<'a> {
     }
 
     /// The scope of this operation's keys for a credential of a tenant, and the values of the
-    /// fields that [`OperationSettings::scope_by`] lists. The caller adds the shard set.
+    /// fields that `scope_by` lists. The caller adds the shard set.
     pub fn scope(&self, tenant: &str, credential: &str, mut sub_account: Vec<String>) -> Scope {
         let credential = self.key_space(credential).map(str::to_owned);
         if self.settings.scope == KeyScope::Account {

@@ -9,7 +9,7 @@ use super::{COMPACT, CodecError, ENVELOPE};
 pub(crate) enum Encoding {
     /// The [untagged](crate::untagged) formats.
     Untagged,
-    /// [Envelopes](protocol::envelope).
+    /// [Envelopes](mod@protocol::envelope).
     Envelope,
     /// Envelopes, or the [`CompactForm`] of a value that has one.
     Compact,
