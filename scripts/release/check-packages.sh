@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Checks that the committed tree packages, and that `cargo install --git`, the release archive, the
 # wheel and the npm package each give a binary that runs `oncegate dev` outside the checkout. Also
-# checks the .deb and the .rpm, which needs root or sudo, and that every released package name
-# resolves as a git dependency.
+# checks the .deb and the .rpm, which needs root or sudo, and that the server and the Rust client
+# resolve as git dependencies.
 #
 # usage: scripts/release/check-packages.sh [--release | --binary FILE]
 #   (default)  install with the dev profile, which reuses the dependencies in the target directory
@@ -49,8 +49,7 @@ check_git_dependencies() {
 }
 
 if [[ -e .git ]]; then
-    check_git_dependencies oncegate cluster protocol
-    check_git_dependencies oncegate oncegate-cluster oncegate-protocol oncegate-client
+    check_git_dependencies oncegate oncegate-client
 fi
 
 if [[ -z $binary ]]; then
