@@ -72,10 +72,12 @@ def test_no_healthy_upstream_concerns_only_later_requests(proxies, gateway, api)
         close_connections_on_host_health_failure=True,
         common_lb_config={"healthy_panic_threshold": {"value": 0}},
     )
-    front = gateway(proxies.envoy({"api": cluster}), answers_from="proxy")
+    envoy = proxies.envoy({"api": cluster})
+    # A gateway that has just blocked a key refuses new ones itself, so this needs two.
+    first, later = (gateway(envoy, answers_from="proxy") for _ in range(2))
     sicken = partial(setattr, api, "health", 503)
-    assert_held(front, api, "/api?sleep=2&drop=close", meanwhile=sicken)
-    assert_released(front, "/api", 503, "no healthy upstream")
+    assert_held(first, api, "/api?sleep=2&drop=close", meanwhile=sicken)
+    assert_released(later, "/api", 503, "no healthy upstream")
 
 
 def test_drop_overload_precedes_the_effect(proxies, gateway, api):
