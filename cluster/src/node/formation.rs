@@ -40,7 +40,8 @@ pub(super) async fn run(inner: Arc<Inner>) {
 
 /// Proposes the initial metadata unless it exists.
 async fn found(inner: &Inner) -> Result<(), StartError> {
-    let (config, router) = (&inner.config, &inner.router);
+    let config = &inner.config;
+    let router = &inner.router;
     let members: Vec<_> = config.peers.iter().map(|peer| peer.id).collect();
     let Some(nodes) = inner.bootstrapper.first_members(&config.peers) else { return Ok(()) };
     inner.meta_group.initialize(&members).await?;
