@@ -187,6 +187,8 @@ impl<'a> Proposal<'a> {
         }
         let slot = Slot::read(backend, target, call.deadline).await?;
         let releases = |action| !matches!(action, ApprovalAction::Forget | ApprovalAction::Correct);
+        // A plain release of a key that is already free could never be carried out.
+        let slot = slot.filter(|it| !it.is_free || self.new_key || self.abandon);
         let refusal = match slot.filter(|it| releases(it.action) == releases(self.action)) {
             Some(slot) if slot.fence == self.fence => {
                 return self.review_in(api, call, target, slot).await;
@@ -363,6 +365,8 @@ struct Slot {
     name: RecordName,
     action: ApprovalAction,
     fence: u64,
+    /// Whether the key is released, and only keeps a journal or a derived key for its retry.
+    is_free: bool,
 }
 
 impl Slot {
@@ -370,7 +374,8 @@ impl Slot {
     /// record's stored name, which is the same whether it was selected by ID or by key.
     fn of(scope: &Scope, stored: &RecordName, now: Timestamp, record: &Record) -> Option<Self> {
         let Record::Live(generation) = record else { return None };
-        let action = match standing(now, Some(record)) {
+        let status = standing(now, Some(record));
+        let action = match status {
             RecordStatus::Indeterminate => ApprovalAction::Release,
             RecordStatus::Released
                 if generation.keeps_rejection() || generation.keeps_derived_key() =>
@@ -381,7 +386,8 @@ impl Slot {
             RecordStatus::Completed | RecordStatus::Forgotten => ApprovalAction::Forget,
             _ => return None,
         };
-        Some(Self::new(scope, stored.as_bytes(), action, generation.fence.as_number()))
+        let slot = Self::new(scope, stored.as_bytes(), action, generation.fence.as_number());
+        Some(Self { is_free: status == RecordStatus::Released, ..slot })
     }
 
     fn new(scope: &Scope, subject: &[u8], action: ApprovalAction, fence: u64) -> Self {
@@ -390,7 +396,7 @@ impl Slot {
         let digest = Fingerprint { version: 0, digest: digest.into() };
         // No API can name a record in the shadow mode key space, and no operation is unnamed.
         let name = RecordName::keyless(scope, "", "", &digest).observed();
-        Self { name, action, fence }
+        Self { name, action, fence, is_free: false }
     }
 
     /// The ID of the request that `by` has made at the time `at`. It is derived, so that a request

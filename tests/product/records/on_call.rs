@@ -227,6 +227,32 @@ fn late_decision_learns_who_decided_and_long_reasons_are_approved() {
 }
 
 #[test]
+fn released_key_gets_a_new_derived_key_once_that_is_approved() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let payouts = "[[operation]]\nmatch = 'POST /payouts'\nsecond_approval = true\n\
+                       forward = { key = 'derived' }\n";
+        let cluster = start(Setup::single(shop_policy("a") + payouts, upstream.address)).await;
+        let [ops, bob] = ["ops", "bob"].map(|name| Admin(name, cluster.api(0)));
+        let payout = || Order::new("p").path("/payouts?status=504");
+        let mut record = block(&cluster, payout()).await;
+        assert_eq!(ops.post(RESOLVE, &release(&record, "not paid")).await.status, 202);
+        let released = bob.approve(RESOLVE, &release(&record, "checked")).await;
+        record["fence"] = released.json()["fence"].clone();
+
+        let mut again = release(&record, "the provider keeps its error");
+        assert_eq!(ops.post(RESOLVE, &again).await.status, 409);
+        again["new_key"] = true.into();
+        assert_eq!(ops.post(RESOLVE, &again).await.status, 202);
+        assert_eq!(bob.approve(RESOLVE, &again).await.status, 200);
+
+        payout().post(cluster.gateway(0)).await;
+        let [first, retry] = &upstream.ledger()[..] else { panic!("{:?}", upstream.ledger()) };
+        assert_ne!(first.key, retry.key);
+    });
+}
+
+#[test]
 fn only_writes_that_a_retry_would_repeat_count_as_unprotected() {
     run(async {
         let upstream = Upstream::start().await;
