@@ -3,4 +3,4 @@
 pub mod formats;
 pub mod simulation;
 
-pub use crate::backup::objects::index_without_proofs;
+pub use crate::backup::objects::{index_without_proofs, untagged_index};

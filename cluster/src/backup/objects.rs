@@ -41,7 +41,7 @@ pub(super) use self::download::{has_writer, note_restore};
 #[cfg(feature = "testing")]
 pub(crate) use self::index::UntaggedIndex;
 #[cfg(feature = "testing")]
-pub use self::index::index_without_proofs;
+pub use self::index::{index_without_proofs, untagged_index};
 #[cfg(feature = "testing")]
 pub(crate) use self::journal::JournalObject;
 pub use self::location::holds_backup;

@@ -10,6 +10,7 @@ use cluster::backup::{
     Backup, BackupError, ObjectStore, begin_restore, download, recover, run_continuously, upload,
 };
 use cluster::meta::{AuditId, Change};
+use cluster::testing::untagged_index;
 use cluster::{Client, Clock, NodeId, ShardId, SystemClock};
 use futures_util::future::BoxFuture;
 use protocol::record::State;
@@ -271,6 +272,28 @@ async fn only_a_cluster_that_was_restored_from_the_backup_may_replace_it() {
         }
     }
     assert_eq!(bodies(&store).await.len(), 1);
+}
+
+/// The cluster that wrote it may still run, and passes for stopped if it cannot read the index.
+#[tokio::test]
+async fn a_restore_leaves_an_untagged_index_in_its_format() {
+    let (old, store) = (Cluster::started(1, 1).await, Arc::<MemoryStore>::default());
+    complete(old.node(0), "paid", b"one".to_vec()).await;
+    back_up(old.node(0), &store).await.unwrap();
+    let newest = || {
+        let objects = store.0.lock().unwrap().objects.clone();
+        objects.into_iter().rfind(|(name, _)| name.starts_with("index/")).unwrap()
+    };
+    let (written, index) = newest();
+    store.put(written.clone(), untagged_index(&index).unwrap(), false).await.unwrap();
+
+    let (new, folder) = (Cluster::started(1, 1).await, tempfile::tempdir().unwrap());
+    let mut backup = download(store.clone(), folder.path()).await.unwrap();
+    begin_restore(new.node(0), &mut backup).await.unwrap().finish().await.unwrap();
+
+    let (noted, index) = newest();
+    assert_ne!(noted, written);
+    assert_eq!(untagged_index(&index), Some(index));
 }
 
 #[tokio::test]

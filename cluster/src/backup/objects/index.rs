@@ -303,6 +303,13 @@ pub fn index_without_proofs(stored: &[u8]) -> Option<Bytes> {
     Some(index.encode().into())
 }
 
+/// Rewrites a stored index as it was before feature version 8.
+#[cfg(feature = "testing")]
+pub fn untagged_index(stored: &[u8]) -> Option<Bytes> {
+    let Index { metadata, at, restored, shards, .. } = Index::decode(stored).ok()?;
+    Index { metadata, at, restored, shards, ..Index::default() }.encode_untagged().map(Bytes::from)
+}
+
 pub(super) fn is_io(error: &BackupError, kind: ErrorKind) -> bool {
     matches!(error, BackupError::Io { source, .. } if source.kind() == kind)
 }
