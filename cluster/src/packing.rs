@@ -45,7 +45,8 @@ pub fn pack(response: &StoredResponse) -> Option<Vec<u8>> {
     }
 
     let compressed = compress(body);
-    let (coding, body) = compressed.as_ref().map_or((PLAIN_BODY, body), |body| (ZSTD_BODY, body));
+    let (coding, body) =
+        compressed.as_deref().map_or((PLAIN_BODY, &body[..]), |body| (ZSTD_BODY, body));
 
     // The usual headers and the original size fit too.
     let mut content = Vec::with_capacity(body.len() + 64);
@@ -77,7 +78,7 @@ pub fn unpack(status: u16, packed: Packed<'_>) -> Option<StoredResponse> {
     (body.len() == missing).then_some(StoredResponse {
         status,
         headers,
-        body: StoredBody::Whole(body),
+        body: StoredBody::Whole(body.into()),
     })
 }
 

@@ -129,7 +129,7 @@ async fn granted(node: &Client, key: &str) -> Grant {
 }
 
 fn response(body: Vec<u8>) -> StoredResponse {
-    StoredResponse { status: 201, headers: vec![], body: StoredBody::Whole(body) }
+    StoredResponse { status: 201, headers: vec![], body: StoredBody::Whole(body.into()) }
 }
 
 async fn complete(node: &Client, key: &str, body: Vec<u8>) {
@@ -143,7 +143,7 @@ async fn body_of(node: &Client, key: &str) -> Vec<u8> {
     match found.record {
         Some(Record::Live(generation)) => match generation.state {
             State::Done { revisions, .. } => match revisions[0].response.body.clone() {
-                StoredBody::Whole(body) => body,
+                StoredBody::Whole(body) => body.into(),
                 _ => panic!("{key}: the body was kept"),
             },
             other => panic!("{key}: {other:?}"),

@@ -1,5 +1,6 @@
 //! Stored responses, which are replayed to retries.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// A response's status, replayable headers and exact body.
@@ -48,8 +49,8 @@ pub struct StoredHeader {
 /// The body of a stored response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum StoredBody {
-    /// The whole body.
-    Whole(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// The whole body. A response is cloned several times on its way to the log, without it.
+    Whole(Bytes),
     /// A body larger than `max_snapshot`. Retries get `response-not-replayable` and do not execute.
     Omitted,
     /// The summary of an omitted body, available once it has been fully streamed.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::{HeaderName, response};
 use protocol::Millis;
 use protocol::execution::Disposition;
@@ -230,7 +231,7 @@ impl StorePolicy {
         if body.len() as u64 > self.max_snapshot {
             return summary(body);
         }
-        StoredBody::Whole(body.to_vec())
+        StoredBody::Whole(Bytes::copy_from_slice(body))
     }
 
     /// The headers to store for replay, preserving duplicates.

@@ -59,7 +59,11 @@ fn claim() -> Claim {
 
 pub(crate) fn json(body: &[u8]) -> StoredResponse {
     let header = StoredHeader { name: "content-type".into(), value: "application/json".into() };
-    StoredResponse { status: 201, headers: vec![header], body: StoredBody::Whole(body.into()) }
+    StoredResponse {
+        status: 201,
+        headers: vec![header],
+        body: StoredBody::Whole(body.to_owned().into()),
+    }
 }
 
 pub(crate) fn packed(response: &StoredResponse) -> StoredResponse {

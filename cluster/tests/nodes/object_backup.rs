@@ -115,7 +115,7 @@ async fn bodies(store: &Arc<MemoryStore>) -> BTreeMap<RecordName, Option<Vec<u8>
                 return;
             };
             let body = match &revisions[0].response.body {
-                StoredBody::Whole(body) => Some(body.clone()),
+                StoredBody::Whole(body) => Some(body.to_vec()),
                 _ => None,
             };
             assert!(bodies.insert(name.clone(), body).is_none(), "a record appears twice");

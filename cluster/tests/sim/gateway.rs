@@ -375,7 +375,7 @@ impl Run {
 
 /// The stored response of an execution.
 pub(crate) fn stored(nonce: &str) -> StoredResponse {
-    let body = StoredBody::Whole(nonce.as_bytes().to_vec());
+    let body = StoredBody::Whole(nonce.as_bytes().to_vec().into());
     StoredResponse { status: 201, headers: vec![], body }
 }
 

@@ -115,7 +115,7 @@ fn stored_response(status: u16, body: StoredBody) -> StoredResponse {
 }
 
 fn whole(text: &str) -> StoredBody {
-    StoredBody::Whole(text.into())
+    StoredBody::Whole(text.to_owned().into())
 }
 
 fn done(responses: Vec<StoredResponse>) -> Generation {

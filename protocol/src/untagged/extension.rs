@@ -77,8 +77,11 @@ impl Command {
 
     fn extended(name: RecordName, extension: Extension) -> Self {
         let json = serde_json::to_vec(&extension).expect("an extension holds only numbers");
-        let response =
-            StoredResponse { status: STATUS, headers: Vec::new(), body: StoredBody::Whole(json) };
+        let response = StoredResponse {
+            status: STATUS,
+            headers: Vec::new(),
+            body: StoredBody::Whole(json.into()),
+        };
         Self::Revise { name, generation: None, operation: Some(OPERATION.to_owned()), response }
     }
 }

@@ -62,7 +62,7 @@ fn in_flight(details: &[u8]) -> Generation {
 }
 
 fn response(status: u16, body: &str) -> StoredResponse {
-    StoredResponse { status, headers: Vec::new(), body: StoredBody::Whole(body.into()) }
+    StoredResponse { status, headers: Vec::new(), body: StoredBody::Whole(body.to_owned().into()) }
 }
 
 #[test]

@@ -237,5 +237,5 @@ pub(crate) fn fingerprint(request: u8) -> Fingerprint {
 
 /// Builds a response identified by its status and one-byte body.
 pub(crate) fn response(status: u16, body: u8) -> StoredResponse {
-    StoredResponse { status, headers: Vec::new(), body: StoredBody::Whole(vec![body]) }
+    StoredResponse { status, headers: Vec::new(), body: StoredBody::Whole(vec![body].into()) }
 }

@@ -173,7 +173,7 @@ impl Generator {
     }
 
     fn response(&mut self) -> StoredResponse {
-        let body = StoredBody::Whole(vec![self.pick(&[1, 2, 3])]);
+        let body = StoredBody::Whole(vec![self.pick(&[1, 2, 3])].into());
         StoredResponse { status: 200, headers: Vec::new(), body }
     }
 

@@ -191,7 +191,7 @@ impl Words {
     }
 
     fn response(&self) -> Response {
-        let body = StoredBody::Whole(self.or("body", "ok").as_bytes().to_vec());
+        let body = StoredBody::Whole(self.or("body", "ok").as_bytes().to_vec().into());
         StoredResponse { status: 201, headers: Vec::new(), body }
     }
 

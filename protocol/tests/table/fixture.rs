@@ -294,6 +294,6 @@ pub(crate) fn fingerprint(byte: u8) -> Fingerprint {
 }
 
 pub(crate) fn response(body: &str) -> StoredResponse {
-    let body = StoredBody::Whole(body.as_bytes().to_vec());
+    let body = StoredBody::Whole(body.as_bytes().to_vec().into());
     StoredResponse { status: 201, headers: Vec::new(), body }
 }

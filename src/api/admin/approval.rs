@@ -335,7 +335,8 @@ impl<'a> Proposal<'a> {
         let entry = entry.detail("step", self.finding.as_ref().map(|it| it.step.as_str()));
         let entry = entry.detail("verdict", self.finding.as_ref().map(|it| it.verdict.name()));
         call.audit(slot.describe(entry, self.action).detail("force", self.force)).await?;
-        let body = StoredBody::Whole(serde_json::to_vec(&request).expect("strings serialize"));
+        let body =
+            StoredBody::Whole(serde_json::to_vec(&request).expect("strings serialize").into());
         let import = Import {
             name: slot.name.clone(),
             operation: None,

@@ -3,6 +3,7 @@
 //! A completion goes to the key's first sender, whoever that is, so it stores only the status. An
 //! import names the lost request and its caller, and so may store the whole response.
 
+use bytes::Bytes;
 use protocol::response::{StoredBody, StoredResponse};
 use protocol::{Record, RecordName};
 
@@ -25,7 +26,7 @@ pub(super) const WARNING: &str = "only the status is stored, because this key's 
 /// Removes the headers and the body, and returns whether there were any.
 pub(super) fn withhold_content(response: &mut StoredResponse) -> bool {
     let has_content =
-        !response.headers.is_empty() || response.body != StoredBody::Whole(Vec::new());
+        !response.headers.is_empty() || response.body != StoredBody::Whole(Bytes::new());
     if has_content {
         response.headers.clear();
         response.body = StoredBody::Omitted;

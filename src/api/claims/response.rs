@@ -83,7 +83,8 @@ pub(in crate::api) fn stored(
         return Err(Problem::invalid(detail));
     }
     check_rpc_status(route, body, &whole)?;
-    let kept = if body.body_omitted { StoredBody::Omitted } else { StoredBody::Whole(whole) };
+    let kept =
+        if body.body_omitted { StoredBody::Omitted } else { StoredBody::Whole(whole.into()) };
     Ok(StoredResponse { status: body.status, headers, body: kept })
 }
 

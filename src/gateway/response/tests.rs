@@ -97,7 +97,7 @@ fn replay_reports_its_expiry() {
         response: StoredResponse {
             status: 200,
             headers: vec![StoredHeader { name: "etag".into(), value: b"\"1\"".to_vec() }],
-            body: StoredBody::Whole(b"ok".to_vec()),
+            body: StoredBody::Whole("ok".into()),
         },
         newest: None,
         generation: Fence::new(0, 1),

@@ -1,5 +1,6 @@
 //! Shadow mode verdicts and their metric.
 
+use bytes::Bytes;
 use http::request::Parts;
 use protocol::policy::is_never_stored;
 use protocol::response::StoredBody;
@@ -63,7 +64,7 @@ impl Verdict {
             Outcome::Replay(mut replay) => {
                 // Shadow records omit even the bodies that enforcement would store.
                 if replay.response.body == StoredBody::Omitted {
-                    replay.response.body = StoredBody::Whole(Vec::new());
+                    replay.response.body = StoredBody::Whole(Bytes::new());
                 }
                 ReplayResponse::by(mode, *replay).map_or_else(|it| Self::of(&it), |_| Self::Replay)
             }

@@ -83,7 +83,7 @@ async fn call_is_replayed_with_its_trailers_and_stored_as_grpc_web() {
     let stored = protocol::command::Replay::stored_in(&generation).unwrap().response;
     assert_eq!(stored.headers[0].value, b"application/grpc-web+proto");
     let trailers = b"\x80\0\0\0\x2dgrpc-status: 0\r\nreceipt: 1\r\nx-request-id: a\r\n";
-    assert_eq!(stored.body, StoredBody::Whole([PAID, trailers].concat()));
+    assert_eq!(stored.body, StoredBody::Whole([PAID, trailers].concat().into()));
     assert_eq!(stub.requests(), 1);
 }
 

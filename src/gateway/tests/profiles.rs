@@ -36,7 +36,7 @@ impl Served {
         let response = StoredResponse {
             status: 200,
             headers: Vec::new(),
-            body: StoredBody::Whole(body.into()),
+            body: StoredBody::Whole(body.to_owned().into()),
         };
         self.backend.decide(Command::Revise { name, generation: None, operation: None, response });
     }

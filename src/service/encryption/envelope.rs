@@ -111,7 +111,7 @@ pub(super) fn decrypt_response(
     while !rest.is_empty() {
         let field = take(&mut rest)?;
         if rest.is_empty() {
-            response.body = StoredBody::Whole(field);
+            response.body = StoredBody::Whole(field.into());
         } else {
             let name = String::from_utf8(field).map_err(|_| DecryptError::Corrupt)?;
             response.headers.push(StoredHeader { name, value: take(&mut rest)? });
@@ -273,7 +273,7 @@ mod tests {
     /// The expected value comes from OpenSSL's implementation.
     #[test]
     fn the_envelope_format_is_stable() {
-        let stored = encrypted(response(StoredBody::Whole(b"paid".to_vec())));
+        let stored = encrypted(response(StoredBody::Whole("paid".into())));
         let expected = "gC+PqoeOm189dPW4Zh1EwNfHfKv+saMcrkpDqK7H0TJb5z7sylDWBbyz8SWp";
         assert_eq!(BASE64.encode(&stored.headers[0].value), expected);
         assert_eq!((stored.status, stored.body), (201, StoredBody::Omitted));
@@ -282,7 +282,7 @@ mod tests {
     #[test]
     fn every_kind_of_body_survives_and_a_summary_can_be_added_later() {
         let measured = StoredBody::Measured(BodySummary { bytes: 9, sha256: [1; 32] });
-        let [empty, binary] = [vec![], vec![0, 255]].map(StoredBody::Whole);
+        let [empty, binary] = [vec![], vec![0, 255]].map(|body| StoredBody::Whole(body.into()));
         let stored = [StoredBody::Omitted, measured, empty, binary].map(|body| {
             let stored = encrypted(response(body.clone()));
             let mut read = stored.clone();
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn a_moved_or_modified_envelope_is_rejected() {
-        let stored = encrypted(response(StoredBody::Whole(b"paid".to_vec())));
+        let stored = encrypted(response(StoredBody::Whole("paid".into())));
         let read = |key, record, mut response| {
             decrypt_response(Some(&keys(key)), &name(record), &mut response)
         };
@@ -321,7 +321,7 @@ mod tests {
 
     #[test]
     fn packed_response_is_compressed_first_and_rejects_every_change() {
-        let original = response(StoredBody::Whole(b"paid".repeat(500)));
+        let original = response(StoredBody::Whole(b"paid".repeat(500).into()));
         let stored = packed_response(Some(keys("ab").primary()), &name("one"), &original).unwrap();
         let read = |record, mut response| {
             decrypt_response(Some(&keys("ab")), &name(record), &mut response).map(|()| response)

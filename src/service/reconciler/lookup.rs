@@ -126,8 +126,11 @@ impl Lookup {
             }
             Hit::Response | Hit::StatusOnly => {
                 let needs_no_body = self.target.is_webhook || matches!(status, 204 | 205);
-                let body =
-                    if needs_no_body { StoredBody::Whole(Vec::new()) } else { StoredBody::Omitted };
+                let body = if needs_no_body {
+                    StoredBody::Whole(Bytes::new())
+                } else {
+                    StoredBody::Omitted
+                };
                 Ok(Finding::Found(StoredResponse { status, headers: Vec::new(), body }))
             }
         }

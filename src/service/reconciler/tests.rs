@@ -108,7 +108,7 @@ fn the_mapping_copies_values_verbatim() {
         ("status = 204", ""),
     ] {
         let Ok(Finding::Found(stored)) = map(mapping) else { panic!("{mapping}") };
-        assert_eq!(stored.body, StoredBody::Whole(body.into()));
+        assert_eq!(stored.body, StoredBody::Whole(body.to_owned().into()));
     }
     assert!(map("").unwrap_err().contains("max_snapshot"));
     assert!(map("body = '/other'").unwrap_err().contains("/other"));

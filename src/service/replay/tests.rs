@@ -12,7 +12,7 @@ fn response(status: u16, location: Option<&str>, body: StoredBody) -> StoredResp
 }
 
 fn whole(text: &str) -> StoredBody {
-    StoredBody::Whole(text.into())
+    StoredBody::Whole(text.to_owned().into())
 }
 
 fn replay(response: StoredResponse, newest: Option<StoredResponse>) -> Replay {

@@ -276,7 +276,7 @@ pub(super) fn granted(attempt_no: u32) -> Outcome {
 }
 
 pub(super) fn response(status: u16) -> StoredResponse {
-    StoredResponse { status, headers: Vec::new(), body: StoredBody::Whole(b"order 1".to_vec()) }
+    StoredResponse { status, headers: Vec::new(), body: StoredBody::Whole("order 1".into()) }
 }
 
 pub(super) fn stored(status: u16) -> Disposition {

@@ -41,8 +41,11 @@ async fn retry_uses_the_replay_mode_of_its_operation() {
 /// A resource fetched with one client's credentials must not leak to others.
 #[tokio::test]
 async fn resource_state_seen_by_one_client_is_not_shown_to_others() {
-    let state =
-        |status, headers| StoredResponse { status, headers, body: StoredBody::Whole(vec![]) };
+    let state = |status, headers| StoredResponse {
+        status,
+        headers,
+        body: StoredBody::Whole(Default::default()),
+    };
     let there = StoredHeader { name: "content-location".into(), value: b"/orders/1".to_vec() };
     for (mode, stale) in [(ReplayMode::Latest, false), (ReplayMode::SnapshotFreshness, true)] {
         let replay = Replay {

@@ -264,7 +264,7 @@ async fn execution_that_lost_its_grant_responds_from_the_record() {
     let resolution = StoredResponse {
         status: 200,
         headers: Vec::new(),
-        body: StoredBody::Whole(b"settled".to_vec()),
+        body: StoredBody::Whole("settled".into()),
     };
     let resolved = bench.backend.decide(Command::Resolve {
         name,
