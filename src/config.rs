@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use cluster::meta::Zones;
 use cluster::{Address, Addresses, NodeId, Peer, Quota, Secret};
+use foldhash::fast::RandomState;
 use http::HeaderName;
 use protocol::policy::ResponseSource;
 use protocol::record::Retention;
@@ -196,7 +197,7 @@ pub struct Policy {
     pub(crate) operations: Vec<Arc<OperationSettings>>,
     pub(crate) routes: policy::routes::Routes,
     /// Indexes into `operations`, by name.
-    pub(crate) by_name: HashMap<String, usize>,
+    pub(crate) by_name: HashMap<String, usize, RandomState>,
     /// Likewise, by the entries of `former_names`.
     pub(crate) by_former_name: HashMap<String, usize>,
     /// The settings for unlisted routes.

@@ -75,8 +75,9 @@ impl Role {
 
     fn of_words(name: &str) -> Option<Self> {
         let words = name.split(|it: char| !it.is_ascii_alphabetic()).filter(|it| !it.is_empty());
-        let previous = std::iter::once("").chain(words.clone());
-        let meanings = previous.zip(words).filter_map(|(previous, word)| {
+        let mut last = "";
+        let meanings = words.filter_map(|word| {
+            let previous = std::mem::replace(&mut last, word);
             let without_id = || single(word.strip_suffix("id")?);
             pair(previous, word).or_else(|| single(word)).or_else(without_id)
         });

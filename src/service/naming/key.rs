@@ -37,7 +37,7 @@ pub(crate) fn brings_key(headers: &HeaderMap, operation: &OperationSettings) -> 
 
 /// Whether only the fallback header can hold the key, apart from a field.
 fn needs_fallback(headers: &HeaderMap, operation: &OperationSettings) -> bool {
-    brings_key(headers, operation) && !operation.headers.iter().any(|it| headers.contains_key(it))
+    !operation.headers.iter().any(|it| headers.contains_key(it)) && brings_key(headers, operation)
 }
 
 /// The headers from which the operation takes the key of this request.

@@ -1,6 +1,5 @@
 //! The records of one shard: reads, commits, and the switch between generations.
 
-use std::collections::HashMap;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -448,7 +447,7 @@ impl Shard {
         &self,
         _: &Generations,
         tree: Tree,
-        tallies: HashMap<Slice, Tally>,
+        tallies: usage::ByGroup,
         backlog: BacklogCounter,
     ) {
         let mut buffer = self.buffer();

@@ -19,6 +19,9 @@ use crate::codec;
 /// The group that sums up [`Share::saved`]. An owner names no group like this.
 const SAVED: &[u8] = b"\0saved";
 
+/// The usage of each group that has records.
+pub(super) type ByGroup = HashMap<Slice, Tally, RandomState>;
+
 /// The usage of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tally {
@@ -52,7 +55,7 @@ struct Shift {
 /// The usage counters of one shard. Updates also apply to the node-wide sums.
 #[derive(Debug)]
 pub(super) struct Tallies {
-    groups: Mutex<HashMap<Slice, Tally>>,
+    groups: Mutex<ByGroup>,
     total_bytes: AtomicU64,
     sums: Sums,
 }
@@ -63,7 +66,7 @@ pub(super) struct Sums(Arc<Mutex<SumTables>>);
 
 #[derive(Debug, Default)]
 struct SumTables {
-    groups: HashMap<Slice, Tally>,
+    groups: ByGroup,
     /// By the first byte of a group, so that a total does not visit every tenant.
     kinds: BTreeMap<Option<u8>, Tally>,
 }
@@ -118,7 +121,7 @@ impl Shifts {
     }
 
     /// Converts the deltas to totals, starting from zero.
-    pub(super) fn tallies(self) -> HashMap<Slice, Tally> {
+    pub(super) fn tallies(self) -> ByGroup {
         let tallies = self.0.into_iter();
         tallies.map(|(group, by)| (group, Tally::default().shifted(by))).collect()
     }
@@ -161,7 +164,7 @@ impl Tallies {
     }
 
     /// Replaces all counters.
-    pub(super) fn replace(&self, groups: HashMap<Slice, Tally>) {
+    pub(super) fn replace(&self, groups: ByGroup) {
         let mut own = lock(&self.groups);
         for (group, tally) in own.iter() {
             self.sums.shift(group, Shift::between(*tally, Tally::default()));
@@ -180,7 +183,7 @@ impl Sums {
         lock(&self.0).groups.get(group).copied().unwrap_or_default()
     }
 
-    pub(super) fn all(&self) -> HashMap<Slice, Tally> {
+    pub(super) fn all(&self) -> ByGroup {
         lock(&self.0).groups.clone()
     }
 
@@ -205,7 +208,7 @@ impl Sums {
 }
 
 /// Reads the tallies stored in `tree`.
-pub(super) fn read(tree: &Tree) -> Result<HashMap<Slice, Tally>, RecordsError> {
+pub(super) fn read(tree: &Tree) -> Result<ByGroup, RecordsError> {
     let tallies = tree.range(Kind::Tally.range()).map(|entry| {
         let (key, bytes) = entry?;
         let tally = codec::decode(codec::TALLY, &bytes).map_err(RecordsError::Stored)?;
@@ -215,7 +218,7 @@ pub(super) fn read(tree: &Tree) -> Result<HashMap<Slice, Tally>, RecordsError> {
 }
 
 /// Sets a group's usage. Removes empty groups so that they do not accumulate.
-fn set(tallies: &mut HashMap<Slice, Tally>, group: &Slice, tally: Tally) {
+fn set(tallies: &mut ByGroup, group: &Slice, tally: Tally) {
     if tally.records == 0 {
         tallies.remove(group);
     } else {
