@@ -279,7 +279,7 @@ async fn locate(
         is_linearizable: true,
         deadline: Instant::now() + SUBMIT_TIMEOUT,
     };
-    let located = search.locate(Subject::Call(call)).await?;
+    let located = search.locate(Subject::Call(Box::new(call))).await?;
     // A previous key scheme may lead to another tenant, to which the credential once belonged.
     admin.require_tenant(located.record.name.tenant().unwrap_or_default())?;
     Ok(located)

@@ -177,7 +177,7 @@ async fn locate(
 ) -> Result<Located, Problem> {
     let (policy, store, caller) = (&api.policy, &api.backend, Caller::Worker(identity));
     let search = Search { policy, store, caller, mode: Mode::Enforce, is_linearizable, deadline };
-    search.locate(Subject::Call(call)).await
+    search.locate(Subject::Call(Box::new(call))).await
 }
 
 /// Authenticates the caller.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
+use http::StatusCode;
 use http::request::Parts;
-use http::{HeaderMap, StatusCode};
 use tokio::time::timeout;
 
 use super::Gateway;
@@ -74,7 +74,6 @@ impl Gateway {
         matched: &RouteMatch<'_>,
         head: &Parts,
         identity: &Identity,
-        headers: &HeaderMap,
     ) -> Upstream {
         let caller = (&identity.tenant, &identity.credential);
         let mut source = Source::new(caller, (&head.method, &matched.settings.name));
@@ -84,7 +83,7 @@ impl Gateway {
         let protection =
             matched.settings.resume().map_or(Protection::Keyed, |_| Protection::Resumable);
         self.upstream(matched)
-            .for_request(headers)
+            .for_protected(&head.headers)
             .with_source(source, protection)
             .within_lease(matched.settings.lease)
     }

@@ -93,7 +93,7 @@ pub(crate) struct Job {
 
 /// A running job.
 struct Driver {
-    job: Job,
+    job: Box<Job>,
     resender: Resender,
     operation: Option<Arc<journal::ResumingOperation>>,
     /// `None` once the response is dispatched.
@@ -142,7 +142,7 @@ impl Job {
     ///
     /// The future is boxed, because spawning would copy its kilobytes of state several times.
     pub(crate) fn run(
-        mut self,
+        mut self: Box<Self>,
         client: oneshot::Sender<Reply>,
         in_flight: InFlight,
     ) -> BoxFuture<()> {
@@ -291,7 +291,7 @@ impl Driver {
                     || misrouted::is_possible(&decided)
                     || follower::is_possible(&decided, &self.job.input) =>
             {
-                let Job { backend, claim, input, .. } = &self.job;
+                let Job { backend, claim, input, .. } = &*self.job;
                 let until = Instant::now() + SUBMIT_WAIT;
                 let checked = submit::withhold_unmatched(backend, claim, input, decided, until);
                 let (reply, refusal) = match checked.await {

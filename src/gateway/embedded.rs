@@ -187,7 +187,7 @@ impl Incoming {
 
     async fn subject(self: &Arc<Self>) -> Result<Subject, Problem> {
         let (incoming, bytes) = (Arc::clone(self), self.body.as_ref().map_or(0, Bytes::len));
-        offload::run(bytes, move || incoming.decode().map(Subject::Request)).await
+        offload::run(bytes, move || incoming.decode().map(|it| Subject::Request(it.into()))).await
     }
 
     /// The call that responses to this request have to name, if its protocol has one.

@@ -2,26 +2,27 @@
 
 mod buffer;
 mod call_stream;
+mod request;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use http::{HeaderMap, Method, Request, Response, Uri, response};
+use http::{Request, Response, response};
 use protocol::policy::Effect;
 use tokio::time::Instant;
 use tracing::Instrument;
 
 use self::buffer::{BodyDeadline, BufferOutcome, buffer};
-use super::headers::{self, Attempt, ForwardedKey, ProtectionHeaders};
+pub(crate) use self::request::UpstreamRequest;
+use super::headers::{self, Attempt};
 use super::metrics;
 use super::store_policy::StorePolicy;
 use super::streaming_body::StreamingBody;
 use super::upstream::{
     ClosingServer, Connection, Prefixed, Reply, SendError, Upstream, outage_probe,
 };
-use crate::net::header_case::HeaderCase;
 use crate::net::rpc::{RpcProtocol, trailer_frame};
 use crate::net::tls::is_certificate_rejection;
 use crate::protocols::effect::timing;
@@ -31,23 +32,6 @@ use crate::telemetry::trace;
 /// Buffer limit for a response that is not stored. It must be complete before the key is released,
 /// and must not reach the client before then.
 pub(super) const UNSTORED_BYTES_MAX: u64 = 1 << 20;
-
-/// A protected request to send upstream, without the per-attempt headers.
-#[derive(Clone, Debug)]
-pub(crate) struct UpstreamRequest {
-    /// The method.
-    pub(crate) method: Method,
-    /// The target in origin form.
-    pub(crate) target: Uri,
-    /// The headers; see [`headers::request_headers`].
-    pub(crate) headers: HeaderMap,
-    /// How the client has spelled their names.
-    pub(crate) case: HeaderCase,
-    /// The key to forward.
-    pub(crate) key: ForwardedKey,
-    /// The unmodified body.
-    pub(crate) body: Bytes,
-}
 
 /// Tracks whether the client is still waiting for the response.
 #[derive(Clone, Debug, Default)]
@@ -112,20 +96,6 @@ impl UpstreamBody {
     }
 }
 
-impl UpstreamRequest {
-    /// Builds the request for `attempt`.
-    fn under(&self, attempt: Attempt) -> Request<Body> {
-        let mut request = Request::new(Body::from(self.body.clone()));
-        *request.method_mut() = self.method.clone();
-        *request.uri_mut() = self.target.clone();
-        *request.headers_mut() = self.headers.clone();
-        self.case.clone().apply(&mut request);
-        let protected = ProtectionHeaders { key: self.key.clone(), attempt };
-        headers::protect(request.headers_mut(), &protected, self.body.len());
-        request
-    }
-}
-
 impl ExchangeEvent {
     fn label(&self) -> &'static str {
         match self {
@@ -158,7 +128,7 @@ pub(crate) fn connect_unless_down(
     mut upstream: Upstream,
     outgoing: &UpstreamRequest,
 ) -> impl Future<Output = ExchangeEvent> + Send + 'static {
-    let probe = outage_probe(&outgoing.target, &outgoing.headers);
+    let probe = outage_probe(&outgoing.target, &outgoing.headers().0);
     async move {
         if upstream.is_refused || !upstream.refuses_suspect(probe).await {
             return connect(upstream, false).await;

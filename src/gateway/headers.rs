@@ -69,7 +69,7 @@ static NOT_FOR_CLIENTS: [HeaderName; 6] = [REPLAYED, OUTCOME, STATUS, EXPIRES, S
 const VIA_US: &str = "1.1 oncegate";
 
 /// How many headers the gateway usually adds to those of a client.
-const ADDED_HEADERS: usize = 8;
+const ADDED_HEADERS: usize = 12;
 
 /// The sender of a request and the forwarding settings that apply to it.
 #[derive(Clone, Debug)]
@@ -213,12 +213,6 @@ fn replace_key(headers: &mut HeaderMap, brought_in: &[HeaderName], key: &str) {
         }
     }
     headers.insert(KEY, key);
-}
-
-/// Tells the handler which journal the attempt belongs to.
-pub(super) fn set_journal(headers: &mut HeaderMap, value: String) {
-    let value = HeaderValue::try_from(value).expect("the value is ASCII");
-    headers.insert(JOURNAL, value);
 }
 
 /// Removes `Idempotency-Journal` if any of its lines, in lower case, `is_ours`. Applications that

@@ -25,8 +25,8 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::FutureExt;
-use http::StatusCode;
 use http::request::Parts;
+use http::{HeaderMap, StatusCode};
 use protocol::Millis;
 use tokio::sync::oneshot;
 use tracing::Instrument;
@@ -40,11 +40,12 @@ use super::headers::{self, Caller};
 use super::prepare::Prepared;
 use super::response::ResponseOptions;
 use super::waiting::{Duplicate, Reply};
-use super::{Gateway, cors, grant_proof, live_stream, loops, passthrough, prefix, request, shadow};
+use super::{Gateway, cors, live_stream, loops, passthrough, prefix, request, shadow};
 use crate::admission::{BodyMemory, Holder, InFlight};
 use crate::advice::declared_length;
 use crate::auth::tenant::Identity;
 use crate::config::{Mode, OperationSettings, RouteMatch};
+use crate::net::header_case::HeaderCase;
 use crate::net::listener::Client;
 use crate::problem::{Code, Problem, ServeAgain};
 use crate::protocols::{Message, Recipient, grpc};
@@ -55,6 +56,7 @@ use crate::service::naming::{Located, Subject};
 use crate::service::policy::retry::{self, BufferedRequest, Handled};
 use crate::service::request_log;
 use crate::service::traffic::Traffic;
+use crate::telemetry::request_id::RequestId;
 use crate::telemetry::trace;
 
 /// The route and client of a request that has been decided.
@@ -293,6 +295,7 @@ impl Gateway {
         let origin = Origin::of(&head.headers);
         request_log::note_request_id(&origin.request_id.0);
         let holder = self.holder(&identity, matched);
+        let head = Arc::new(head);
         let memory = self.shared.resources.memory.for_holder(holder.clone());
         let reserve = |body| self.reserve(&holder, &memory, body, operation);
         let (body, slot, reservation) = grpc::buffer_unless_open(&head, body, reserve).await?;
@@ -305,8 +308,8 @@ impl Gateway {
             }
         };
         let prepared = self.prepare(located, &head, matched, &origin).await?;
-        let mut job = self.job((&head, body.clone()), route, &identity, prepared, memory).await;
-        origin.request_id.add_to(&mut job.outgoing.headers);
+        let request = (&head, body.clone(), origin.request_id);
+        let mut job = self.job(request, route, &identity, prepared, memory).await;
         if operation.resume_for().is_some() {
             Box::pin(self.store_request(&mut job, &head, matched, (client, &identity))).await?;
         }
@@ -328,7 +331,7 @@ impl Gateway {
         identity: &Identity,
         memory: &BodyMemory,
     ) -> Result<Located, Problem> {
-        let subject = Subject::Request(self.decode(head, body, memory).await?);
+        let subject = Subject::Request(self.decode(head, body, memory).await?.into());
         let search = self.search(head, Ok(identity), Mode::Enforce);
         let located = search.locate_if(!route.is_former, subject).await?;
         // Without a record, the former one has just ended, and the request is served again.
@@ -342,33 +345,35 @@ impl Gateway {
     /// The inputs of stages 8 to 11, as if no client waited.
     pub(super) async fn job(
         &self,
-        (head, body): (&Parts, Bytes),
+        (head, body, request_id): (&Arc<Parts>, Bytes, RequestId),
         Context { matched, client, .. }: Context<'_>,
         identity: &Identity,
         (PreparedClaim { mut claim, input }, backend, key): Prepared,
         memory: BodyMemory,
-    ) -> Job {
+    ) -> Box<Job> {
         let operation = matched.settings;
         let claimant = memory.holder().map(Holder::claimant);
         let store_policy = self
             .store_policy(matched, identity, (&head.uri, input.shape().await), memory)
             .with_latency(self.shared.latencies.of(&operation.name));
-        let caller = self.caller(client, Some(&identity.tenant), operation);
-        let mut headers = headers::request_headers(&head.headers, &caller);
-        loops::mark(&mut headers, head);
-        headers.insert(grant_proof::GRANT, grant_proof::of(&claim.token));
-        grpc::adapt_headers(&mut headers, operation.max_execution);
         // The record may require a journal although the policy no longer does.
         if let Some(journal) = &mut claim.journal
             && prefix::check_prefixable(head).is_err()
         {
             journal.forbid_prefix();
         }
-        let (method, target) = (head.method.clone(), request::target(head));
-        let case = headers::client_case(head, &caller);
-        Job {
+        let outgoing = UpstreamRequest {
+            method: head.method.clone(),
+            target: request::target(head),
+            forwarded: Arc::new(self.forwarding(head, client, identity, operation, request_id)),
+            token: claim.token,
+            journal: None,
+            key,
+            body,
+        };
+        Box::new(Job {
             backend,
-            upstream: self.upstream_for(matched, head, identity, &headers),
+            upstream: self.upstream_for(matched, head, identity),
             claim,
             input,
             answer_within: operation.max_execution.plus(operation.lease),
@@ -376,12 +381,33 @@ impl Gateway {
             timing: matched.settings.timing,
             watch: Watch::new(self.advisor(matched, head).of_caller(&identity.credential)),
             resumes: matched.settings.resume().map(|_| operation.name.clone()),
-            outgoing: UpstreamRequest { target, headers, case, method, key, body },
+            outgoing,
             store_policy,
             terms: response_options(operation, &self.shared.traffic),
             waiting: ClientPresence::default(),
             reservation: None,
             claimant,
+        })
+    }
+
+    /// Builds the headers with which a protected request is forwarded, whenever it is called.
+    fn forwarding(
+        &self,
+        head: &Arc<Parts>,
+        client: &Client,
+        identity: &Identity,
+        operation: &Arc<OperationSettings>,
+        request_id: RequestId,
+    ) -> impl Fn() -> (HeaderMap, HeaderCase) + use<> {
+        let (gateway, head, client) = (self.clone(), Arc::clone(head), client.clone());
+        let (tenant, operation) = (Arc::clone(&identity.tenant), Arc::clone(operation));
+        move || {
+            let caller = gateway.caller(&client, Some(&tenant), &operation);
+            let mut headers = headers::request_headers(&head.headers, &caller);
+            loops::mark(&mut headers, &head);
+            grpc::adapt_headers(&mut headers, operation.max_execution);
+            request_id.add_to(&mut headers);
+            (headers, headers::client_case(&head, &caller))
         }
     }
 
@@ -409,7 +435,7 @@ impl Gateway {
 
 /// Starts stages 8 to 11, and returns their response.
 fn execute(
-    mut job: Job,
+    mut job: Box<Job>,
     matched: &RouteMatch<'_>,
     in_flight: InFlight,
     running: Option<RunningCall>,

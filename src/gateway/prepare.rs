@@ -189,7 +189,7 @@ impl Gateway {
         let Some(request) = keyed.await else { return Ok((false, body)) };
         let identity = self.identity(head, route).await;
         let search = self.search(head, identity.as_ref(), Mode::Enforce);
-        Ok((search.locate_if(false, Subject::Request(request)).await?.is_some(), body))
+        Ok((search.locate_if(false, Subject::Request(request.into())).await?.is_some(), body))
     }
 
     /// Decompresses the body.

@@ -20,7 +20,7 @@ use protocol::{Command, Outcome, RecordName};
 use tokio::time::timeout;
 
 use super::driver::Job;
-use super::exchange::{self, ClientPresence, UpstreamRequest};
+use super::exchange::{self, ClientPresence};
 use super::headers::{ForwardedKey, KEY};
 use super::store_policy::StorePolicy;
 use super::upstream::Upstream;
@@ -65,17 +65,18 @@ impl Refresh {
     /// Prepares a refresh if the job's replay mode needs one.
     pub(crate) fn wanted(job: &Job) -> Option<Self> {
         let wanted = matches!(job.terms.replay, ReplayMode::Latest | ReplayMode::SnapshotFreshness);
-        wanted.then(|| Self {
+        let (sent, case) = wanted.then(|| job.outgoing.headers())?;
+        Some(Self {
+            base: base(&job.outgoing.target, &sent, &job.upstream),
             backend: job.backend.clone(),
             upstream: job.upstream.clone(),
             mode: job.terms.replay,
             name: job.claim.name.clone(),
             operation: job.claim.operation.clone(),
-            headers: headers(&job.outgoing),
-            case: job.outgoing.case.clone(),
+            headers: headers(sent, &job.outgoing.key),
+            case,
             store_policy: job.store_policy.for_refresh(),
             waiting: job.waiting.clone(),
-            base: base(&job.outgoing, &job.upstream),
         })
     }
 
@@ -151,17 +152,16 @@ impl Refresh {
 }
 
 /// The request URL, built from the client's `Host`.
-fn base(repeated: &UpstreamRequest, upstream: &Upstream) -> Option<fluent_uri::Uri<String>> {
-    let host = repeated.headers.get(HOST).or(upstream.hosts().next())?.to_str().ok()?;
-    let target = repeated.target.path_and_query()?;
+fn base(target: &Uri, headers: &HeaderMap, upstream: &Upstream) -> Option<fluent_uri::Uri<String>> {
+    let host = headers.get(HOST).or(upstream.hosts().next())?.to_str().ok()?;
+    let target = target.path_and_query()?;
     fluent_uri::Uri::parse(format!("http://{host}{target}")).ok()
 }
 
 /// The retry's headers without content, conditional, range and key headers.
-fn headers(repeated: &UpstreamRequest) -> HeaderMap {
-    let mut headers = repeated.headers.clone();
+fn headers(mut headers: HeaderMap, key: &ForwardedKey) -> HeaderMap {
     // With derived keys, the client's key must not reach the upstream in any header.
-    let keys: &[HeaderName] = match &repeated.key {
+    let keys: &[HeaderName] = match key {
         ForwardedKey::Raw(_) => &[],
         ForwardedKey::Derived { headers, .. } | ForwardedKey::Scoped { headers, .. } => headers,
     };

@@ -319,7 +319,7 @@ impl<'a> Observer<'a> {
         let Ok(((record, scope), request)) = named.await else { return Ok(false) };
         let store = &self.gateway.shared.backend;
         let mut prepared =
-            self.prepare(store, record, Subject::Request(request), Some(scope)).await?;
+            self.prepare(store, record, Subject::Request(request.into()), Some(scope)).await?;
         Ok(matches!(claim(store, &mut prepared).await?.outcome, Outcome::InProgress { .. }))
     }
 
@@ -339,7 +339,7 @@ impl<'a> Observer<'a> {
     async fn locate(&self, caller: &Identity, is_former: bool) -> Result<Option<Located>, Problem> {
         let mut search = self.gateway.search(self.head, Ok(caller), Mode::Shadow);
         search.is_linearizable = true;
-        search.locate_if(!is_former, Subject::Request(self.request(caller).await?)).await
+        search.locate_if(!is_former, Subject::Request(self.request(caller).await?.into())).await
     }
 
     /// Builds the claim of `record`, which has the scope `keyless` if the request has no key.

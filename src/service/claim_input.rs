@@ -60,7 +60,7 @@ pub(crate) struct ClaimInput {
 #[expect(clippy::large_enum_variant, reason = "a box would add an allocation to every request")]
 pub(crate) enum ClaimContent {
     /// An HTTP request.
-    Request(HttpRequest),
+    Request(Box<HttpRequest>),
     /// A JSON description of the work.
     Payload(Bytes),
     /// A fingerprint computed by the caller.

@@ -28,7 +28,9 @@ pub(in crate::api) fn of(
     reservation: Reservation,
 ) -> Result<ClaimContent, Problem> {
     Ok(match (&body.request, body.payload, &body.fingerprint) {
-        (Some(request), None, None) => ClaimContent::Request(http_request(request, reservation)?),
+        (Some(request), None, None) => {
+            ClaimContent::Request(http_request(request, reservation)?.into())
+        }
         (None, Some(payload), None) => {
             ClaimContent::Payload(Bytes::copy_from_slice(payload.get().as_bytes()))
         }

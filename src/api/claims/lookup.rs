@@ -122,7 +122,7 @@ async fn locate_for(
         is_linearizable: true,
         deadline,
     };
-    let located = search.locate(Subject::Call(call)).await?;
+    let located = search.locate(Subject::Call(Box::new(call))).await?;
     // A previous key scheme may lead to another tenant, to which that API key once belonged.
     if located.record.name.tenant() != Some(&*own.tenant) {
         return Err(missing(true));

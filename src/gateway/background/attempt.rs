@@ -1,6 +1,7 @@
 //! One background attempt. It passes the stages of a client's retry, under the active policy, and
 //! is made only if they lead to the same tenant, service and record.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::SubmitError;
@@ -133,8 +134,8 @@ impl Gateway {
         }
         let origin = Origin::of(&head.headers);
         let prepared = self.prepare(located, head, &route, &origin).await?;
-        let mut job = self.job((head, body), context, &identity, prepared, memory).await;
-        origin.request_id.add_to(&mut job.outgoing.headers);
+        let request = (&Arc::new(head.clone()), body, origin.request_id);
+        let mut job = self.job(request, context, &identity, prepared, memory).await;
         let is_same = identity.tenant == original.identity.tenant
             && job.backend.stored_name(&job.claim.name)? == *name;
         let journal = job.claim.journal.as_mut().filter(|_| is_same);

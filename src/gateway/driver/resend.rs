@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::submission::SUBMIT_WAIT;
 use super::{Driver, Job, now};
 use crate::gateway::exchange::{self, ExchangeEvent, UpstreamResponse};
-use crate::gateway::{error_pages, grant_proof, headers, upstream};
+use crate::gateway::{error_pages, upstream};
 use crate::problem::Problem;
 use crate::service::journal;
 
@@ -89,7 +89,7 @@ impl Driver {
 
     /// Makes background attempts respect the API's `Retry-After`. Losing this costs one attempt.
     pub(super) fn keep_retry_after(&self) {
-        let Job { claim, backend, .. } = &self.job;
+        let Job { claim, backend, .. } = &*self.job;
         if (claim.is_background() || claim.stored_request().is_some())
             && let pause = self.resender.retry_after(now(backend))
             && let Some(attempt) = self.attempt.filter(|_| pause > Millis::ZERO)
@@ -111,7 +111,7 @@ impl Driver {
         };
         job.claim.holder = HolderId::of(b"resend", &rand::random::<[u8; 16]>());
         job.claim.token = Token::new(rand::random());
-        job.outgoing.headers.insert(grant_proof::GRANT, grant_proof::of(&job.claim.token));
+        job.outgoing.token = job.claim.token;
         if !self.resender.progress().is_some_and(Progress::corrects_attempt) {
             journal::resends(operation).increment(1);
         }
@@ -135,7 +135,7 @@ impl Driver {
         if job.claim.journal.as_ref().is_some_and(|claimed| claimed.key != journal.key) {
             header += "; anew";
         }
-        headers::set_journal(&mut job.outgoing.headers, header);
+        job.outgoing.journal = Some(header.try_into().expect("the value is ASCII"));
     }
 
     /// The error for a request that has found no replica with its required journal.
@@ -152,7 +152,7 @@ impl Driver {
 
     /// Converts a response to an event, with what it shows about the journal.
     pub(super) fn read_response(&mut self, reply: &UpstreamResponse) -> Input {
-        let Job { store_policy: policy, backend: store, claim, .. } = &self.job;
+        let Job { store_policy: policy, backend: store, claim, .. } = &*self.job;
         let status = policy.status(reply);
         let mut disposition = policy.disposition(reply);
         if let Disposition::Store(stored) = &mut disposition {

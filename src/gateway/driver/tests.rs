@@ -98,6 +98,7 @@ impl Bench {
         let policy = Arc::new(crate::service::naming::schemes::ClusterPolicy::from(policy));
         let route = policy.matching(&Method::POST, "/orders");
         let advisor = crate::advice::Advisor::of_operation(&policy, &route).unwrap();
+        let token = claim.token;
         Job {
             listens: false,
             watch: super::Watch::new(advisor),
@@ -114,11 +115,12 @@ impl Bench {
             outgoing: UpstreamRequest {
                 method: Method::POST,
                 target: "/orders?a=1".parse().unwrap(),
-                headers: HeaderMap::from_iter([(
-                    http::header::HOST,
-                    HeaderValue::from_static("shop"),
-                )]),
-                case: Default::default(),
+                forwarded: Arc::new(|| {
+                    let host = (http::header::HOST, HeaderValue::from_static("shop"));
+                    (HeaderMap::from_iter([host]), Default::default())
+                }),
+                token,
+                journal: None,
                 key: ForwardedKey::Raw(HeaderValue::from_static(key)),
                 body: Bytes::from_static(body.as_bytes()),
             },
@@ -170,7 +172,7 @@ fn memory() -> BodyMemory {
 
 fn run(job: Job) -> oneshot::Receiver<Reply> {
     let (client, response) = oneshot::channel();
-    tokio::spawn(job.run(client, ExecutionSlots::new(1).occupy(1)));
+    tokio::spawn(Box::new(job).run(client, ExecutionSlots::new(1).occupy(1)));
     response
 }
 

@@ -163,14 +163,14 @@ impl CallStream<'_> {
         let last_event_id = self.last_event_id.clone().filter(|_| may_resume)?;
         sleep(self.pause).await;
         let mut request = Request::get(call.target.clone()).body(Body::empty()).ok()?;
-        call.case.clone().apply(&mut request);
-        let headers = request.headers_mut();
-        headers.clone_from(&call.headers);
+        let (mut headers, case) = call.headers();
         for name in [CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT] {
             headers.remove(name);
         }
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         headers.insert("last-event-id", last_event_id);
+        *request.headers_mut() = headers;
+        case.apply(&mut request);
         let connection = upstream.fresh_connection().await.ok()?;
         let response = connection.send(upstream, request, None).await.ok()?;
         is_readable(&response, self.policy).then(|| response.into_body())

@@ -99,6 +99,12 @@ impl Upstream {
         Self { kind: RequestKind::of(headers), ..self.clone() }
     }
 
+    /// Like [`Self::for_request`], from the headers of the client. Its offer of an upgrade is not
+    /// forwarded with a protected request.
+    pub(crate) fn for_protected(&self, headers: &HeaderMap) -> Self {
+        Self { kind: RequestKind::of_body(headers), ..self.clone() }
+    }
+
     /// Sets whose failures this handle's request counts as, and is judged by.
     pub(crate) fn with_source(self, source: Source, protection: Protection) -> Self {
         Self { source, protection, ..self }

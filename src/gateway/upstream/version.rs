@@ -28,8 +28,11 @@ pub(super) enum RequestKind {
 impl RequestKind {
     /// `headers` are those sent upstream.
     pub(super) fn of(headers: &HeaderMap) -> Self {
+        if headers.contains_key(UPGRADE) { Self::Upgrade } else { Self::of_body(headers) }
+    }
+
+    pub(super) fn of_body(headers: &HeaderMap) -> Self {
         match RpcProtocol::of_body(headers) {
-            _ if headers.contains_key(UPGRADE) => Self::Upgrade,
             Some(RpcProtocol::Grpc) => Self::Grpc,
             _ => Self::Plain,
         }

@@ -56,7 +56,7 @@ impl ClaimInput {
         }
 
         let others = self.request().map(|request| request.with_other_targets()).unwrap_or_default();
-        let others = others.into_iter().map(ClaimContent::Request);
+        let others = others.into_iter().map(|request| ClaimContent::Request(request.into()));
         let others = Vec::from_iter(others.map(|content| Self { content, ..self.clone() }));
 
         let differs =

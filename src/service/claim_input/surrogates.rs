@@ -20,7 +20,9 @@ impl ClaimContent {
             Self::Request(request) => {
                 let body = protocol.with_named_surrogates(&request.fields())?.into();
                 let content = Content { body, encoding: request.content.encoding.clone() };
-                Some(Self::Request(HttpRequest { content, parsed: None, ..request.clone() }))
+                Some(Self::Request(
+                    HttpRequest { content, parsed: None, ..*request.clone() }.into(),
+                ))
             }
             Self::Payload(json) => Some(Self::Payload(surrogates::named(json)?.into())),
             Self::Opaque(_) => None,

@@ -23,7 +23,7 @@ fn encode(method: &str, text: &str, references: usize, is_compact: bool) -> Vec<
     let (headers, body) = (headers(text, TRACEPARENT), format!(r#"{{"a":"{text}"}}"#).into());
     let memory = BodyMemory::new(BodyMemory::DEFAULT).for_new_work();
     let origin = Origin::of(&headers);
-    let content = ClaimContent::Request(HttpRequest {
+    let content = ClaimContent::Request(Box::new(HttpRequest {
         route_path: None,
         framework: None,
         variant: Default::default(),
@@ -32,7 +32,7 @@ fn encode(method: &str, text: &str, references: usize, is_compact: bool) -> Vec<
         target: format!("/{text}?token=secret"),
         content: Content::held(&headers, &body, 1 << 20, memory).unwrap(),
         headers,
-    });
+    }));
     let field = Source::Field(Field::Json(JsonPointer::parse("/a").unwrap()));
     let references = &vec![Reference { name: text.to_owned(), field }; references];
     let key = text.parse().unwrap();
@@ -120,7 +120,7 @@ fn reference_is_read_from_a_protobuf_message() {
     let name = RecordName::from_bytes(Vec::new());
     let details = NewDetails {
         origin: &Origin::of(&request.headers),
-        content: &ClaimContent::Request(request),
+        content: &ClaimContent::Request(Box::new(request)),
         upstream_key: None,
         references: &[Reference { name: "proto:2".to_owned(), field }],
         protocol: Default::default(),

@@ -261,8 +261,8 @@ fn keys(
             RequestKey::of_request(route, request.as_ref().unwrap_or(own)).into_iter().collect()
         }
         Subject::Call(call) => {
-            let content = request.clone().map(ClaimContent::Request).or(call.content.clone());
-            let call = Call { content, ..call.clone() };
+            let request = request.clone().map(|it| ClaimContent::Request(it.into()));
+            let call = Call { content: request.or(call.content.clone()), ..*call.clone() };
             let spellings = call.spellings(active.named(&call.operation).as_ref(), route);
             spellings.iter().filter_map(|call| RequestKey::of_call(route, call).ok()).collect()
         }

@@ -18,9 +18,9 @@ use crate::service::record_key::RecordKey;
 #[derive(Clone)]
 pub(crate) enum Subject {
     /// The request as the gateway or middleware received it.
-    Request(HttpRequest),
+    Request(Box<HttpRequest>),
     /// A call of the claims or admin API.
-    Call(Call),
+    Call(Box<Call>),
 }
 
 /// A caller as one policy identifies it.
@@ -92,11 +92,11 @@ impl Subject {
 
     pub(super) fn request_mut(&mut self) -> Option<&mut HttpRequest> {
         match self {
-            Self::Request(request)
-            | Self::Call(Call { content: Some(ClaimContent::Request(request)), .. }) => {
-                Some(request)
-            }
-            Self::Call(_) => None,
+            Self::Request(request) => Some(request),
+            Self::Call(call) => match &mut call.content {
+                Some(ClaimContent::Request(request)) => Some(request),
+                _ => None,
+            },
         }
     }
 

@@ -330,10 +330,13 @@ impl Search<'_> {
             return Ok(false);
         }
         // A worker completes by operation and key, which must lead to the same record.
-        let Subject::Call(call @ Call { content: Some(_), .. }) = subject else { return Ok(true) };
+        let call = match subject {
+            Subject::Call(call) if call.content.is_some() => call,
+            _ => return Ok(true),
+        };
         let Some((scope, key)) = current.and_then(|it| it.name.parts()) else { return Ok(false) };
         let sub_account = Some(sub_account_of(&scope).to_vec());
-        let reference = Subject::Call(Call::reference(&call.operation, &key, sub_account));
+        let reference = Subject::Call(Call::reference(&call.operation, &key, sub_account).into());
         let keys = FormerKeys::of(self.policy, &reference);
         let reached =
             candidates(self.policy, self.caller, &reference, &keys, self.mode, self.store).await?;

@@ -58,7 +58,7 @@ pub(crate) fn former_input(policy: &ClusterPolicy, request: &HttpRequest) -> Opt
 
 /// Whether a previous key scheme finds a key in `request`, whoever sent it.
 pub(crate) fn has_former_key(policy: &ClusterPolicy, request: &HttpRequest) -> bool {
-    let subject = Subject::Request(request.clone()).parsing_once();
+    let subject = Subject::Request(request.clone().into()).parsing_once();
     policy.previous.unreadable.is_some() || FormerKeys::of(policy, &subject).has_former()
 }
 

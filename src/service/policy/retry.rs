@@ -5,6 +5,7 @@
 //! either case, so the request is served again. At worst, an earlier copy of its own claim holds
 //! the key for a few more seconds.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -40,17 +41,17 @@ pub(crate) fn is_retry(extensions: &Extensions) -> bool {
 /// A fully read request, which can be served again.
 #[derive(Clone)]
 pub(crate) struct BufferedRequest {
-    head: Parts,
+    head: Arc<Parts>,
     body: Bytes,
 }
 
 impl BufferedRequest {
-    pub(crate) fn new(head: Parts, body: Bytes) -> Self {
-        Self { head, body }
+    pub(crate) fn new(head: impl Into<Arc<Parts>>, body: Bytes) -> Self {
+        Self { head: head.into(), body }
     }
 
     pub(crate) fn into_parts(self) -> (Parts, Body) {
-        (self.head, Body::from(self.body))
+        (Arc::unwrap_or_clone(self.head), Body::from(self.body))
     }
 
     /// Retries after [`ServeAgain`] or `config-mismatch`. Both show that nothing was executed.
@@ -128,7 +129,8 @@ pub(crate) async fn serve_again(
                 }
             },
         }
-        let mut request = Request::from_parts(request.head, Body::from(request.body));
+        let (head, body) = request.into_parts();
+        let mut request = Request::from_parts(head, body);
         request.extensions_mut().insert(Retry);
         let router = current.borrow_and_update().clone();
         let Ok(next) = router.oneshot(request).await;

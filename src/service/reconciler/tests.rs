@@ -154,7 +154,7 @@ impl Stored {
         let (method, target) = (Method::POST, self.path.to_owned());
         let details = NewDetails {
             origin: &Origin::of(&headers),
-            content: &ClaimContent::Request(HttpRequest {
+            content: &ClaimContent::Request(Box::new(HttpRequest {
                 method,
                 target,
                 headers,
@@ -163,7 +163,7 @@ impl Stored {
                 framework: None,
                 variant: Default::default(),
                 parsed: None,
-            }),
+            })),
             upstream_key: Some(self.forwarded),
             references: &operation.references,
             protocol: Default::default(),

@@ -70,7 +70,7 @@ impl Worker {
         };
         let content = Some(ClaimContent::Payload("1".into()));
         search
-            .locate(Subject::Call(Call { content, ..Call::reference(operation, key, None) }))
+            .locate(Subject::Call(Call { content, ..Call::reference(operation, key, None) }.into()))
             .await
     }
 
