@@ -10,10 +10,10 @@ use tokio::runtime::{Builder, Runtime};
 use super::*;
 
 /// The limits are about 10% above the counts of a debug build.
-const CLAIM_MAX: u64 = 72;
-const REPLAY_MAX: u64 = 154;
+const CLAIM_MAX: u64 = 64;
+const REPLAY_MAX: u64 = 140;
 const PASSTHROUGH_MAX: u64 = 49;
-const PROTECTED_MAX: u64 = 202;
+const PROTECTED_MAX: u64 = 190;
 
 #[derive(Parser)]
 struct Command {
