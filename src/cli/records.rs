@@ -316,6 +316,8 @@ fn resolve(args: &ResolveArgs) -> Result<(), CliError> {
         }
         "pending_approval" => print_pending(&reply),
         _ if args.dry_run => println!("dry run: the record would be {state}"),
+        // A released record shows the fence of its last attempt.
+        "released" if !stays_queued => println!("{state}"),
         _ => println!("{state}; the record's fence is now {fence}"),
     }
     if stays_queued && !args.api.json {
