@@ -187,8 +187,6 @@ impl<'a> Proposal<'a> {
         }
         let slot = Slot::read(backend, target, call.deadline).await?;
         let releases = |action| !matches!(action, ApprovalAction::Forget | ApprovalAction::Correct);
-        // A plain release of a key that is already free could never be carried out.
-        let slot = slot.filter(|it| !it.is_free || self.new_key || self.abandon);
         let refusal = match slot.filter(|it| releases(it.action) == releases(self.action)) {
             Some(slot) if slot.fence == self.fence => {
                 return self.review_in(api, call, target, slot).await;
@@ -246,8 +244,8 @@ impl<'a> Proposal<'a> {
             (Some(stored), named) if named.is_none_or(|id| id == stored.request.id) => stored,
             _ => {
                 return Err(conflict(
-                    "the request that you approve no longer awaits approval, because it was \
-                     withdrawn, rejected or has expired; nothing was changed",
+                    "no request with this ID awaits approval: it is mistyped, or was withdrawn, \
+                     rejected or has expired; nothing was changed",
                 ));
             }
         };
@@ -366,8 +364,6 @@ struct Slot {
     name: RecordName,
     action: ApprovalAction,
     fence: u64,
-    /// Whether the key is released, and only keeps a journal or a derived key for its retry.
-    is_free: bool,
 }
 
 impl Slot {
@@ -375,20 +371,22 @@ impl Slot {
     /// record's stored name, which is the same whether it was selected by ID or by key.
     fn of(scope: &Scope, stored: &RecordName, now: Timestamp, record: &Record) -> Option<Self> {
         let Record::Live(generation) = record else { return None };
-        let status = standing(now, Some(record));
-        let action = match status {
+        let mut subject = stored.as_bytes().to_vec();
+        let action = match standing(now, Some(record)) {
             RecordStatus::Indeterminate => ApprovalAction::Release,
             RecordStatus::Released
                 if generation.keeps_rejection() || generation.keeps_derived_key() =>
             {
+                // A release keeps the record's fence, so its own request would still be found.
+                let released = generation.history.last().filter(|it| it.fence > generation.fence);
+                subject.extend(released.iter().flat_map(|it| it.fence.as_number().to_be_bytes()));
                 ApprovalAction::Release
             }
             // Forgetting is safe to repeat.
             RecordStatus::Completed | RecordStatus::Forgotten => ApprovalAction::Forget,
             _ => return None,
         };
-        let slot = Self::new(scope, stored.as_bytes(), action, generation.fence.as_number());
-        Some(Self { is_free: status == RecordStatus::Released, ..slot })
+        Some(Self::new(scope, &subject, action, generation.fence.as_number()))
     }
 
     fn new(scope: &Scope, subject: &[u8], action: ApprovalAction, fence: u64) -> Self {
@@ -397,7 +395,7 @@ impl Slot {
         let digest = Fingerprint { version: 0, digest: digest.into() };
         // No API can name a record in the shadow mode key space, and no operation is unnamed.
         let name = RecordName::keyless(scope, "", "", &digest).observed();
-        Self { name, action, fence, is_free: false }
+        Self { name, action, fence }
     }
 
     /// The ID of the request that `by` has made at the time `at`. It is derived, so that a request

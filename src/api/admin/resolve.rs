@@ -9,7 +9,7 @@ use axum::response::Response;
 use cluster::features::CALLER_TAGS;
 use cluster::{Certainty, SubmitError};
 use protocol::command::Verdict;
-use protocol::decide::{Context, decide};
+use protocol::decide::{Context, RecordStatus, decide, standing};
 use protocol::lineage::Handover;
 use protocol::next::{Next, Retry};
 use protocol::record::{Record, Resolution};
@@ -126,11 +126,20 @@ pub(in crate::api) async fn resolve(
         None => Ending::Release,
     };
     let completes = response.is_some() && !corrects;
-    let handover = handover(&api.backend, &call, &target, ending, new_key).await?;
+    let found = api.backend.read(&target.name, call.deadline).await?;
+    let record = found.record.as_ref();
+    let handover = handover(&api.backend, &target, record, ending, new_key);
     let stays_queued = handover == Handover::Queued;
     if let Some(action) = action {
         if !force && !corrects {
-            refuse_pending(&api.backend, &call, &target).await?;
+            refuse_pending(record)?;
+        }
+        // Waiting cannot make a second release possible, so nobody is asked to approve it in vain.
+        if !corrects && standing(found.basis.time, record) == RecordStatus::Released {
+            let verdict = verdict.clone();
+            let decision = AdminDecision { verdict, corrects, reason: &reason, force, handover };
+            let command = decision.command(&call, &target, Fence::from_number(fence));
+            rehearse(&api, &call, &command).await?;
         }
         let plain = Proposal::new(action, fence, &reason, body.approves.as_deref());
         let proposal = Proposal { force, new_key, abandon, response, dry_run, ..plain };
@@ -219,38 +228,34 @@ enum Ending {
 }
 
 /// What becomes of the request's journal and derived key.
-async fn handover(
+fn handover(
     backend: &Store,
-    call: &Call<'_>,
     target: &Target<'_>,
+    record: Option<&Record>,
     ending: Ending,
     new_key: bool,
-) -> Result<Handover, Problem> {
+) -> Handover {
     let usual = if new_key { Handover::NewKey } else { Handover::SameKey };
-    let record = backend.read(&target.name, call.deadline).await?.record;
-    let Some(Record::Live(generation)) = &record else { return Ok(usual) };
-    let drops_keys = new_key && generation.keeps_derived_key() && backend.supports(CALLER_TAGS);
+    let Some(Record::Live(generation)) = record else { return usual };
+    // A rejection's journal would go on under another key, so it has to be abandoned first.
+    let can_drop_keys = generation.keeps_derived_key() && !generation.keeps_rejection();
+    let drops_keys = new_key && can_drop_keys && backend.supports(CALLER_TAGS);
     match ending {
-        Ending::Release if drops_keys => Ok(Handover::DropKeys),
+        Ending::Release if drops_keys => Handover::DropKeys,
         Ending::Release => {
             // Only a new generation gets another derived key.
             let needs_generation = new_key && Details::of(&target.name, generation).is_key_derived;
             let stays = generation.may_have_steps() && !needs_generation;
-            Ok(if stays { Handover::Queued } else { usual })
+            if stays { Handover::Queued } else { usual }
         }
-        Ending::Abandonment | Ending::Outcome => Ok(Handover::EndJournal { new_key }),
+        Ending::Abandonment | Ending::Outcome => Handover::EndJournal { new_key },
     }
 }
 
 /// Refuses to release a request that the API has reported as neither executed nor unknown.
-async fn refuse_pending(
-    backend: &Store,
-    call: &Call<'_>,
-    target: &Target<'_>,
-) -> Result<(), Problem> {
-    let record = backend.read(&target.name, call.deadline).await?.record;
+fn refuse_pending(record: Option<&Record>) -> Result<(), Problem> {
     let record = record.filter(|record| record.indeterminate_since().is_some());
-    let trail = record.as_ref().and_then(|record| record.generation()?.trail());
+    let trail = record.and_then(|record| record.generation()?.trail());
     if trail.is_some_and(|trail| trail.may_be_pending) {
         let detail = "the reconciler's last lookup was inconclusive or ambiguous, so the request \
                       may be pending or paid at the API, and a release may execute it twice; check \

@@ -235,13 +235,18 @@ fn released_key_gets_a_new_derived_key_once_that_is_approved() {
         let cluster = start(Setup::single(shop_policy("a") + payouts, upstream.address)).await;
         let [ops, bob] = ["ops", "bob"].map(|name| Admin(name, cluster.api(0)));
         let payout = || Order::new("p").path("/payouts?status=504");
-        let mut record = block(&cluster, payout()).await;
+        let record = block(&cluster, payout()).await;
         assert_eq!(ops.post(RESOLVE, &release(&record, "not paid")).await.status, 202);
-        let released = bob.approve(RESOLVE, &release(&record, "checked")).await;
-        record["fence"] = released.json()["fence"].clone();
+        assert_eq!(bob.approve(RESOLVE, &release(&record, "checked")).await.status, 200);
+        let listed = ops.get("records?key=p").await;
+        assert_eq!(listed["records"][0]["state"], "released");
+        assert!(listed["records"][0]["pending_approval"].is_null(), "{listed}");
 
         let mut again = release(&record, "the provider keeps its error");
         assert_eq!(ops.post(RESOLVE, &again).await.status, 409);
+        let mut abandonment = again.clone();
+        abandonment["abandon"] = true.into();
+        assert_eq!(ops.post(RESOLVE, &abandonment).await.status, 409);
         again["new_key"] = true.into();
         assert_eq!(ops.post(RESOLVE, &again).await.status, 202);
         assert_eq!(bob.approve(RESOLVE, &again).await.status, 200);

@@ -102,6 +102,9 @@ fn operator_finds_and_frees_a_rejection_that_refuses_a_changed_body() {
         assert_eq!(kept["keeps_journal"], true, "{listed}");
         let target =
             format!("--record={} --fence {}", kept["record"].as_str().unwrap(), kept["fence"]);
+        let new_key = format!("records resolve {target} --released --new-key --reason other");
+        let refusal = cluster.cli(&format!("{new_key} --api {}", cluster.api(0))).await;
+        assert!(refusal.unwrap_err().contains("--abandon"));
         records(&cluster, &format!("resolve {target} --released --abandon --reason refunded"))
             .await;
         assert_eq!(post(changed).await.status, 402);
