@@ -57,9 +57,8 @@ pub(crate) struct ClaimInput {
 
 /// The content to fingerprint.
 #[derive(Clone)]
-#[expect(clippy::large_enum_variant, reason = "a box would add an allocation to every request")]
 pub(crate) enum ClaimContent {
-    /// An HTTP request.
+    /// An HTTP request. It is boxed, because several layers of futures pass it on by value.
     Request(Box<HttpRequest>),
     /// A JSON description of the work.
     Payload(Bytes),
