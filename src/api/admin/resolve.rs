@@ -135,7 +135,8 @@ pub(in crate::api) async fn resolve(
             refuse_pending(record)?;
         }
         // Waiting cannot make a second release possible, so nobody is asked to approve it in vain.
-        if !corrects && standing(found.basis.time, record) == RecordStatus::Released {
+        let is_released = standing(found.basis.time, record) == RecordStatus::Released;
+        if is_released && !corrects && target.matched.settings.second_approval {
             let verdict = verdict.clone();
             let decision = AdminDecision { verdict, corrects, reason: &reason, force, handover };
             let command = decision.command(&call, &target, Fence::from_number(fence));
