@@ -49,7 +49,7 @@ pub struct StoredHeader {
 /// The body of a stored response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum StoredBody {
-    /// The whole body. A response is cloned several times on its way to the log, without it.
+    /// The whole body, which all clones of the response share.
     Whole(Bytes),
     /// A body larger than `max_snapshot`. Retries get `response-not-replayable` and do not execute.
     Omitted,

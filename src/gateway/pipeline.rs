@@ -390,7 +390,7 @@ impl Gateway {
         })
     }
 
-    /// Builds the headers with which a protected request is forwarded, whenever it is called.
+    /// Returns a function that builds the headers with which a protected request is forwarded.
     fn forwarding(
         &self,
         head: &Arc<Parts>,
@@ -399,8 +399,11 @@ impl Gateway {
         operation: &Arc<OperationSettings>,
         request_id: RequestId,
     ) -> impl Fn() -> (HeaderMap, HeaderCase) + use<> {
-        let (gateway, head, client) = (self.clone(), Arc::clone(head), client.clone());
-        let (tenant, operation) = (Arc::clone(&identity.tenant), Arc::clone(operation));
+        let gateway = self.clone();
+        let head = Arc::clone(head);
+        let client = client.clone();
+        let tenant = Arc::clone(&identity.tenant);
+        let operation = Arc::clone(operation);
         move || {
             let caller = gateway.caller(&client, Some(&tenant), &operation);
             let mut headers = headers::request_headers(&head.headers, &caller);

@@ -277,7 +277,8 @@ async fn only_a_cluster_that_was_restored_from_the_backup_may_replace_it() {
 /// The cluster that wrote it may still run, and passes for stopped if it cannot read the index.
 #[tokio::test]
 async fn a_restore_leaves_an_untagged_index_in_its_format() {
-    let (old, store) = (Cluster::started(1, 1).await, Arc::<MemoryStore>::default());
+    let old = Cluster::started(1, 1).await;
+    let store = Arc::<MemoryStore>::default();
     complete(old.node(0), "paid", b"one".to_vec()).await;
     back_up(old.node(0), &store).await.unwrap();
     let newest = || {
@@ -287,7 +288,8 @@ async fn a_restore_leaves_an_untagged_index_in_its_format() {
     let (written, index) = newest();
     store.put(written.clone(), untagged_index(&index).unwrap(), false).await.unwrap();
 
-    let (new, folder) = (Cluster::started(1, 1).await, tempfile::tempdir().unwrap());
+    let new = Cluster::started(1, 1).await;
+    let folder = tempfile::tempdir().unwrap();
     let mut backup = download(store.clone(), folder.path()).await.unwrap();
     begin_restore(new.node(0), &mut backup).await.unwrap().finish().await.unwrap();
 
