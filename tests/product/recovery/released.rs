@@ -49,6 +49,7 @@ struct View {
 struct Journal {
     tenant: String,
     key: String,
+    journal: String,
     marker: String,
     in_backup: bool,
 }
@@ -130,7 +131,7 @@ async fn check_journals(cluster: &Cluster, release: &str, select: fn(&Journal) -
     let journals: Vec<Journal> =
         lines.lines().map(|line| serde_json::from_str(line).unwrap()).filter(select).collect();
     assert!(!journals.is_empty());
-    for Journal { tenant, key, marker, .. } in journals {
+    for Journal { tenant, key, journal, marker, .. } in journals {
         let call = async |path, mut body: Value| {
             (body["operation"], body["key"]) = (json!("transfers"), json!(key));
             http::claims(cluster.api(0), &tenant, path, &body).await.unwrap().json()
@@ -139,6 +140,12 @@ async fn check_journals(cluster: &Cluster, release: &str, select: fn(&Journal) -
         let retry = call("/v1/claims", claim).await;
         match marker.as_str() {
             "complete" => assert_eq!(retry["state"], "completed", "{retry}"),
+            "incomplete" if journal.contains("database=") => {
+                let header = retry["journal"].as_str().unwrap_or_default();
+                assert_eq!(header.split("; ").next(), journal.split("; ").next(), "{retry}");
+                let end = json!({ "fence": retry["fence"], "token": retry["token"] });
+                assert_eq!(call("/v1/claims/unknown", end).await["state"], "claimable");
+            }
             // Its policy has no `journal`, so nothing shows which database has the steps.
             "incomplete" => assert_eq!(retry["code"], "outcome-indeterminate", "{retry}"),
             _ => {
@@ -229,6 +236,12 @@ fn data_directories_of_0_11_0_replay_every_record_and_keep_journals() {
 fn data_directories_of_0_12_0_replay_every_record_and_keep_journals() {
     check_data_directory("2e1d927f", 178);
     check_data_directory("2e1d927f-encrypted", 28);
+}
+
+#[test]
+fn data_directories_of_0_13_0_replay_every_record_and_keep_journals() {
+    check_data_directory("1ca9b2ef", 178);
+    check_data_directory("1ca9b2ef-encrypted", 28);
 }
 
 fn check_data_directory(release: &str, exchanges: usize) {
@@ -373,6 +386,13 @@ fn backups_of_0_12_0_restore_their_records_and_journals() {
 }
 
 #[test]
+fn backups_of_0_13_0_restore_their_records_and_journals() {
+    check_backup("1ca9b2ef", 164);
+    check_backup("1ca9b2ef-encrypted", 14);
+    check_backup("1ca9b2ef-continuous", 14);
+}
+
+#[test]
 fn continuous_backup_of_0_3_0_is_continued_after_the_upgrade() {
     check_continued_backup("e1cb474d-continuous");
 }
@@ -420,6 +440,11 @@ fn continuous_backup_of_0_11_0_is_continued_after_the_upgrade() {
 #[test]
 fn continuous_backup_of_0_12_0_is_continued_after_the_upgrade() {
     check_continued_backup("2e1d927f-continuous");
+}
+
+#[test]
+fn continuous_backup_of_0_13_0_is_continued_after_the_upgrade() {
+    check_continued_backup("1ca9b2ef-continuous");
 }
 
 fn check_continued_backup(release: &str) {
