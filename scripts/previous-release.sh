@@ -7,7 +7,7 @@
 # Environment: PARTS selects what runs [examples manual].
 #              LANGUAGES, EXHAUSTIVE and ONCEGATE_TOOLS are as for scripts/sdk.sh.
 set -euo pipefail
-release=2e1d927f
+release=1ca9b2ef
 root=$(realpath "$(dirname "$0")/..")
 binary=$(realpath -e "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/oncegate}")
 export ONCEGATE_TOOLS=${ONCEGATE_TOOLS:-$root/.oncegate/tools}
