@@ -2,7 +2,7 @@
 name: oncegate
 
 x-container: &container
-  image: ${ONCEGATE_IMAGE:-oncegate:0.13.0}
+  image: ${ONCEGATE_IMAGE:-oncegate:0.14.0}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

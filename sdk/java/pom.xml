@@ -4,7 +4,7 @@
 
   <groupId>oncegate</groupId>
   <artifactId>oncegate-client</artifactId>
-  <version>0.13.0</version>
+  <version>0.14.0</version>
   <name>oncegate client</name>
   <description>Runs work at most once per idempotency key, using an oncegate cluster.</description>
   <!-- packaging/maven.sh replaces this URL and the group for Maven Central. -->

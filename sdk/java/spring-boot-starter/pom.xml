@@ -4,7 +4,7 @@
 
   <groupId>oncegate</groupId>
   <artifactId>oncegate-spring-boot-starter</artifactId>
-  <version>0.13.0</version>
+  <version>0.14.0</version>
   <name>oncegate Spring Boot starter</name>
   <description>Resumes the requests of a Spring Boot application after a crash, with a journal.</description>
   <!-- packaging/maven.sh replaces this URL and the group for Maven Central. -->
