@@ -1,17 +1,19 @@
 #!/usr/bin/env bash
-# Runs the README's first command, and replays a key. It first does so without the feature `testing`,
-# which every other server in CI has.
+# Runs the README's first command, and replays a key.
 # Needs curl, ip, and permission to create user namespaces.
 #
 # usage: scripts/ci/first-command.sh [--build]
-#   --build  only compile both
+#   --build  only compile
+# Environment: EXHAUSTIVE=1 first does so without the feature `testing`, which takes a second build.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 # The command uses fixed ports, so it runs in a network of its own once it is built.
 if [[ ${1-} != --isolated ]]; then
     readme=$(grep -o '^cargo run [^#]*' README.md)
-    for line in "${readme/--features testing /}" "$readme"; do
+    lines=("$readme")
+    [[ ${EXHAUSTIVE-} != 1 ]] || lines=("${readme/--features testing /}" "$readme")
+    for line in "${lines[@]}"; do
         read -ra command <<<"$line"
         CARGO_TERM_QUIET=true "${command[@]}" --help >/dev/null
         [[ ${1-} == --build ]] ||
