@@ -18,7 +18,7 @@ use crate::config::{
     Policy, Protect, Rotation, Source, UnknownRule,
 };
 use crate::problem::Code;
-use crate::protocols::effect::exact_rule;
+use crate::protocols::effect::ruling_status;
 
 pub use page::{PATH, TermsPage};
 
@@ -172,9 +172,9 @@ struct Replay {
     /// Overrides of the default status handling.
     #[schema(value_type = Object)]
     store: Map<String, Value>,
-    /// Whether a 429 is unknown only if it lacks the headers of a rate limiter.
+    /// Whether the effect of a 308 depends on its `Location`.
     #[serde(skip)]
-    trusts_limiter: bool,
+    doubts_308: bool,
     /// Further overrides for callers without an API key or a JWT that oncegate verifies.
     #[serde(skip_serializing_if = "Map::is_empty")]
     #[schema(value_type = Object)]
@@ -459,7 +459,7 @@ impl Replay {
             max_snapshot_bytes: max_snapshot.as_u64(),
             headers: store_headers.iter().map(spelled).collect(),
             store: statuses::overrides(operation, answers_from),
-            trusts_limiter: operation.money && exact_rule(&operation.store, 429).is_none(),
+            doubts_308: ruling_status(&operation.store, 308, operation.money) != 308,
             store_unverified: Map::new(),
             store_by_body: operation
                 .body_rules

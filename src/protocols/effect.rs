@@ -17,7 +17,6 @@ use crate::problem::{SHOULD_RETRY, TRANSIENT_ERROR, read_problem_header};
 
 pub(super) mod evidence;
 pub(crate) mod journal;
-mod limiter;
 pub(crate) mod report;
 pub(crate) mod router;
 #[cfg(test)]
@@ -45,16 +44,26 @@ pub(crate) struct ResponseParts<'a> {
     pub(crate) body: Option<&'a [u8]>,
     /// 1 unless an earlier attempt may have executed.
     pub(crate) attempt_no: u32,
-    /// Whether it took long enough to be a timeout; see [`timing`].
+    /// Whether it took long enough to follow work; see [`timing`].
     pub(crate) is_late: bool,
-    /// Whether it is a 307 that leads back to the request's own operation.
+    /// Whether it is a redirect that leads back to the request's own operation.
     pub(crate) moves_request: bool,
+    /// Whether gRPC's pushback, or the user's rule for its body, asks for a retry.
+    pub(crate) is_declared_refusal: bool,
 }
 
 impl<'a> ResponseParts<'a> {
     /// A prompt response to a first attempt.
     pub(crate) fn new(status: u16, headers: &'a HeaderMap, body: Option<&'a [u8]>) -> Self {
-        Self { status, headers, body, attempt_no: 1, is_late: false, moves_request: false }
+        Self {
+            status,
+            headers,
+            body,
+            attempt_no: 1,
+            is_late: false,
+            moves_request: false,
+            is_declared_refusal: false,
+        }
     }
 
     /// A response to a first attempt, with the delay that was noted in its head.
@@ -131,9 +140,11 @@ impl EffectRules {
         let encoding = response.headers.get(CONTENT_ENCODING).filter(|_| is_read);
         let body = response.body.and_then(|it| decompress::decode(encoding, it, DECODED_BYTES_MAX));
         let response = &ResponseParts { body: body.as_deref(), ..*response };
-        match self.effect_of_http(response) {
+        let by_body = self.effect_of_body(response);
+        let is_declared_refusal = by_body == Some(Effect::Release);
+        match self.effect_of_http(&ResponseParts { is_declared_refusal, ..*response }) {
             Effect::Unknown => Effect::Unknown,
-            effect => self.effect_of_body(response).unwrap_or(effect),
+            effect => by_body.unwrap_or(effect),
         }
     }
 
@@ -174,6 +185,20 @@ impl EffectRules {
         self.effect(&ResponseParts::new(status, headers, Some(&[])))
     }
 
+    /// Whether this status releases the key, unless it is [late](timing).
+    pub(crate) fn is_released_only_if_prompt(&self, status: u16) -> bool {
+        // Behind a proxy, a 503 needs this header even if it is prompt.
+        let headers = &HeaderMap::from_iter([(RETRY_AFTER, 1.into())]);
+        let prompt = ResponseParts::new(status, headers, Some(&[]));
+        self.effect_of_http(&prompt) == Effect::Release
+            && self.effect_of_http(&ResponseParts { is_late: true, ..prompt }) != Effect::Release
+    }
+
+    /// Whether this status releases the key only if it leads back to the request's own operation.
+    pub(crate) fn is_released_only_if_moved(&self, status: u16) -> bool {
+        ruling_status(&self.statuses, status, self.money) != status
+    }
+
     /// In order of precedence: the API's declaration, evidence that a proxy or another oncegate
     /// generated the response, and the status.
     fn effect_if_complete(&self, response: &ResponseParts<'_>) -> Effect {
@@ -198,7 +223,10 @@ impl EffectRules {
             None if by_status == Effect::Store && self.invites_retry(response) => {
                 // A server error may have had effects, which only the same key would deduplicate.
                 // A payment's handler may also have passed on its provider's error.
-                let may_run_twice = status >= 500 && (self.derived_key || self.money);
+                let may_run_twice = match status {
+                    500.. => self.derived_key || self.money,
+                    _ => self.may_be_providers_refusal(response),
+                };
                 if may_run_twice { Effect::Unknown } else { Effect::Release }
             }
             None => by_status,
@@ -220,7 +248,10 @@ impl EffectRules {
         let word = OUTCOMES.iter().find(|(_, effect)| Some(*effect) == declared);
         let word = word.map(|(word, _)| word.as_bytes());
         let ResponseParts { status, headers, attempt_no, moves_request, .. } = *response;
-        let status = if moves_request { status } else { ruling_status(&self.statuses, status) };
+        let status = match moves_request {
+            true => status,
+            false => ruling_status(&self.statuses, status, self.money),
+        };
         let retry_after = headers.contains_key(RETRY_AFTER);
         match classify(&self.statuses, self.source, status, word, retry_after, attempt_no) {
             // The request has executed, although its response cannot be stored.
@@ -234,7 +265,7 @@ impl EffectRules {
         let ResponseParts { status, headers, is_late, .. } = *response;
         let has_rule = || exact_rule(&self.statuses, status).is_some();
         match status {
-            429 => self.money && !has_rule() && !limiter::has_refused(headers),
+            _ if self.may_be_providers_refusal(response) => true,
             503 if is_late && !has_rule() => true,
             // A proxy that has lost a request does not know when to retry.
             503 if headers.contains_key(RETRY_AFTER) => self.money,
@@ -242,6 +273,39 @@ impl EffectRules {
                 may_follow_execution(status) && (self.money || self.source == ResponseSource::Proxy)
             }
         }
+    }
+
+    /// Whether a payment's handler may have charged, and then thrown this error of a provider.
+    ///
+    /// Frameworks copy such an error's status and headers, so no header of a rate limiter shows who
+    /// has refused. An API checks its own caller first, so its own 401 or 403 is usually prompt.
+    fn may_be_providers_refusal(&self, response: &ResponseParts<'_>) -> bool {
+        let is_doubtful = match response.status {
+            429 => true,
+            401 | 403 => response.is_late,
+            _ => false,
+        };
+        self.money
+            && is_doubtful
+            && !response.is_declared_refusal
+            && !self.has_releasing_rule(response.status)
+    }
+
+    /// Whether a `store` rule releases this status, as opposed to a default.
+    fn has_releasing_rule(&self, status: u16) -> bool {
+        // `statuses` also has the default for the 403 of an unverified caller.
+        let written = self.verified.as_deref().unwrap_or(&self.statuses);
+        let effect = |rules: &StoreRules, word: Option<&[u8]>| {
+            classify(rules, self.source, status, word, false, 1)
+        };
+
+        // Where only successes can be stored, the rules for classes are the defaults.
+        let is_in_own_class = || {
+            effect(&StoreRules::default(), None) == Effect::Store
+                && effect(written, Some(b"final")) == Effect::Store
+        };
+        effect(written, None) == Effect::Release
+            && (exact_rule(written, status).is_some() || is_in_own_class())
     }
 
     /// The effect of an error after which the request may have executed. It releases the key only
@@ -271,9 +335,19 @@ pub(crate) fn may_follow_execution(status: u16) -> bool {
 }
 
 /// The status whose rules decide a response that does not move its request. A handler may send a
-/// 307 after its work, just like a 303.
-pub(crate) fn ruling_status(rules: &StoreRules, status: u16) -> u16 {
-    if status == 307 && exact_rule(rules, 307).is_none() { 303 } else { status }
+/// redirect after its work, as it does with a 303.
+pub(crate) fn ruling_status(rules: &StoreRules, status: u16, money: bool) -> u16 {
+    if is_doubtful_redirect(status, money) && exact_rule(rules, status).is_none() {
+        303
+    } else {
+        status
+    }
+}
+
+/// Whether only its `Location` shows if a redirect with this status comes from a router. Handlers
+/// seldom send 308, so only a payment's is doubted.
+pub(crate) fn is_doubtful_redirect(status: u16, money: bool) -> bool {
+    status == 307 || (status == 308 && money)
 }
 
 /// Whether the API asks Fly's edge to run the request elsewhere, and declares nothing else. The

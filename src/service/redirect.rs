@@ -2,7 +2,8 @@
 //!
 //! A router sends 307 to add a slash or to change the host, and the request must then run there.
 //! FastAPI and Next.js also send it by default when a handler redirects after its work. So only a
-//! 307 that leads back to the request's own operation releases the key.
+//! 307 that leads back to the request's own operation releases the key. On a money route, all of
+//! this holds for a 308 too.
 //!
 //! Any other is usually stored. Its client then repeats the request at the `Location`, with the
 //! same key. That request has a record of its own, which [`follower`] finds by a [`Mark`] in the
@@ -15,13 +16,14 @@ mod tests;
 use std::sync::Arc;
 
 use http::header::LOCATION;
-use http::{StatusCode, Uri, response};
+use http::{Uri, response};
 use protocol::response::{StoredHeader, StoredResponse};
 use sha2::{Digest, Sha256};
 use url::Url;
 
 use crate::config::{OperationSettings, RouteMatch, variant};
 use crate::protocols::Protocol;
+use crate::protocols::effect::is_doubtful_redirect;
 use crate::service::naming::ClusterPolicy;
 
 /// The stored header that holds a [`Mark`]. No client gets it.
@@ -33,17 +35,18 @@ pub(crate) struct RedirectSource {
     policy: Arc<ClusterPolicy>,
     operation: Arc<OperationSettings>,
     service: Option<String>,
+    may_move_money: bool,
     target: Uri,
 }
 
-/// Where a 307 leads.
+/// Where a redirect leads.
 pub(crate) enum Destination {
     /// To the same request under another path, scheme or host.
     SameOperation,
     Elsewhere(Mark),
 }
 
-/// The [`digest`]s of the target that a stored 307 has answered, and of its `Location`.
+/// The [`digest`]s of the target that a stored redirect has answered, and of its `Location`.
 pub(crate) struct Mark {
     from: String,
     to: String,
@@ -55,13 +58,15 @@ impl RedirectSource {
             policy: Arc::clone(policy),
             operation: Arc::clone(route.settings),
             service: route.service.map(str::to_owned),
+            may_move_money: route.may_move_money(),
             target,
         }
     }
 
-    /// Returns `None` unless the response is a 307 with a `Location` that a client can follow.
+    /// Returns `None` unless the response is such a redirect, with a `Location` that a client can
+    /// follow.
     pub(crate) fn destination(&self, head: &response::Parts) -> Option<Destination> {
-        if head.status != StatusCode::TEMPORARY_REDIRECT {
+        if !is_doubtful_redirect(head.status.as_u16(), self.may_move_money) {
             return None;
         }
         let location = String::from_utf8_lossy(head.headers.get(LOCATION)?.as_bytes());

@@ -30,7 +30,7 @@ pub(super) fn overrides(
     }
     for status in STATUSES {
         let effect = rules.effect_of_status(status);
-        if effect != classify(&read, source, ruling_status(&read, status), None, false, 1) {
+        if effect != classify(&read, source, ruling_status(&read, status, false), None, false, 1) {
             published.insert(status.to_string(), effect.as_str().into());
         }
     }

@@ -50,7 +50,7 @@ fn response_rows(operation: &OperationTerms) -> Rows {
         [("Statuses", &replay.store), ("Refused callers", &replay.store_unverified)]
     {
         if !statuses.is_empty() {
-            rows.push((topic, status_rules(statuses, replay.trusts_limiter)));
+            rows.push((topic, status_rules(statuses, replay.doubts_308)));
         }
     }
     if !replay.store_by_body.is_empty() {
@@ -62,12 +62,10 @@ fn response_rows(operation: &OperationTerms) -> Rows {
     rows
 }
 
-fn status_rules(statuses: &Map<String, Value>, trusts_limiter: bool) -> String {
+fn status_rules(statuses: &Map<String, Value>, doubts_308: bool) -> String {
     let rules = statuses.iter().map(|(status, result)| {
         let exception = match status.as_str() {
-            "429" if trusts_limiter => {
-                ", unless it has `Retry-After` or shows a used-up rate limit"
-            }
+            "308" if doubts_308 => ", unless it leads back to this operation",
             _ => "",
         };
         format!("A {status} response {}{exception}.", effect(result.as_str().unwrap_or_default()))

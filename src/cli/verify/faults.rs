@@ -191,7 +191,7 @@ impl Outage {
 fn error(status: StatusCode) -> Option<Response<Bytes>> {
     let body = r#"{"error":{"type":"api_error","message":"oncegate verify injected this fault"}}"#;
     let mut response = Response::builder().status(status).header(CONTENT_TYPE, "application/json");
-    // A handler that passes this header on releases even a money route's key.
+    // Real providers send this header, and some handlers pass a 429 on only if it has one.
     if status == StatusCode::TOO_MANY_REQUESTS {
         response = response.header(RETRY_AFTER, 0);
     }

@@ -149,11 +149,11 @@ async fn shadow_mode_releases_a_rejected_operation() {
 
 /// Whether a retry of `query` executes after this response.
 async fn executes_again(query: &str, status: u16, header: &str, body: &[u8]) -> bool {
-    // Without this header, no 429 would release the key of a payment.
-    let header = format!("{header}\r\nretry-after: 1");
     let head = format!("HTTP/1.1 {status} X\r\n{header}\r\ncontent-length: {}\r\n\r\n", body.len());
     let stub = Stub::always(vec![Step::Write([head.as_bytes(), body].concat())]).await;
-    let served = Served::new(&stub, &format!("{PROFILE}money = true")).await;
+    // Without this rule, no 429 would release the key of a payment.
+    let policy = format!("{PROFILE}money = true\nstore.429 = 'release'");
+    let served = Served::new(&stub, &policy).await;
     for _ in 0..2 {
         post_keyed(&served, &json!({ "query": query }).to_string()).await;
     }

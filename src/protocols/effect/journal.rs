@@ -43,8 +43,12 @@ impl EffectRules {
         let needs_report = expected.doubts_rejection || expected.access.needs_journal();
         let steps = marker.filter(|_| needs_report).and_then(report);
         let progress = expected.read(status, marker, steps.as_deref());
-        // The library's word that the handler has not begun is as good as a limiter's headers.
-        if status == 429 && progress == Progress::Missed(Miss::Answered) {
+        // The journal shows whether a refusal has followed work, so its status need not be doubted.
+        let shows_work = matches!(
+            progress,
+            Progress::Missed(Miss::Answered) | Progress::Marked(Marker::Complete)
+        );
+        if matches!(status, 401 | 403 | 429) && shows_work {
             effect = Self { money: false, ..rules.clone() }.effect(response);
         }
         // Where only successes are stored, the status of a form's redirect does not show whether it

@@ -205,7 +205,7 @@ fn money_and_proxies_never_release_a_server_error_without_proof() {
         for rules in [&money, &proxy] {
             assert_eq!(effect(rules, (503, "idempotency-outcome: retryable", "")), Release);
             assert_eq!(effect(rules, (500, "idempotency-outcome: retryable", "")), Release);
-            assert_eq!(effect(rules, (429, "retry-after: 1", "")), Release);
+            assert_eq!(effect(rules, (429, "idempotency-outcome: retryable", "")), Release);
         }
         assert_eq!(effect(&proxy, (503, "retry-after: 1", "")), Release, "{settings}");
     }
@@ -236,27 +236,59 @@ fn late_503_releases_only_with_proof_or_a_rule() {
 }
 
 #[test]
-fn money_releases_only_the_429_of_a_rate_limiter() {
-    let (money, ordinary) = (rules(MONEY, Application), rules("", Application));
-    let declared = rules("money = true\nstore = { 429 = 'release' }", Application);
-    for (lines, expected) in [
-        ("", Unknown),
-        ("x-ratelimit-remaining: 99\nx-ratelimit-reset: 0", Unknown),
-        ("x-ratelimit-remaining: ", Unknown),
-        ("ratelimit: limit=10, remaining=9, reset=0", Unknown),
-        ("ratelimit: \"api\";r=10;t=0", Unknown),
-        ("x-items-remaining: 0", Unknown),
-        ("retry-after: 3", Release),
-        ("ratelimit-remaining: 0", Release),
-        ("x-rate-limit-remaining: 0", Release),
-        ("x-ratelimit-remaining-hour: 7\nx-ratelimit-remaining-minute: 0", Release),
-        ("ratelimit: limit=10, remaining=0, reset=5", Release),
-        ("ratelimit: \"day\"; r=7; t=9, \"burst\"; r=0; t=1", Release),
-        ("idempotency-outcome: retryable", Release),
+fn money_releases_a_429_only_with_proof_or_a_declaration() {
+    let by_body = "store.release = { '/error' = 'slow down' }";
+    let second_oncegate = "idempotency-problem: rate-limited; executed=no";
+    for (settings, source, lines, body, expected) in [
+        ("", Application, "", "", Unknown),
+        ("", Application, "retry-after: 3", "", Unknown),
+        ("", Proxy, "retry-after: 3", "", Unknown),
+        ("", Application, "x-ratelimit-remaining: 0", "", Unknown),
+        ("", Application, "ratelimit: limit=10, remaining=0, reset=5", "", Unknown),
+        ("", Application, "grpc-retry-pushback-ms: 5", "", Unknown),
+        ("profile = 'stripe'", Application, "stripe-should-retry: true", "", Unknown),
+        (by_body, Application, "retry-after: 3", r#"{"error": "quota"}"#, Unknown),
+        (by_body, Application, "", r#"{"error": "slow down"}"#, Release),
+        ("store = { 429 = 'release' }", Application, "", "", Release),
+        ("", Application, "idempotency-outcome: retryable", "", Release),
+        ("", Application, second_oncegate, "", Release),
+        ("", Proxy, "l5d-proxy-error: too many requests", "", Release),
     ] {
-        let effects = [&money, &ordinary, &declared].map(|rules| effect(rules, (429, lines, "")));
-        assert_eq!(effects, [expected, Release, Release], "{lines}");
+        let reply = (429, lines, body);
+        let money = rules(&format!("{MONEY}\n{settings}"), source);
+        assert_eq!(effect(&money, reply), expected, "{settings} {reply:?}");
+        assert_eq!(effect(&rules(settings, source), reply), Release, "{settings} {reply:?}");
     }
+}
+
+#[test]
+fn late_denial_of_a_payment_releases_only_with_proof_or_a_declaration() {
+    use CallerKind::{Named, Verified};
+    let by_body = "store.release = { '' = 'expired' }";
+    for (settings, caller, reply, late) in [
+        ("", Verified, (401, "", ""), Unknown),
+        ("", Named, (403, "", ""), Unknown),
+        (NATURAL, Verified, (403, "", ""), Unknown),
+        ("profile = 'stripe'", Verified, (403, "stripe-should-retry: true", ""), Unknown),
+        (by_body, Named, (401, "", "other"), Unknown),
+        (by_body, Named, (401, "", "expired"), Release),
+        ("store = { 401 = 'release' }", Named, (401, "", ""), Release),
+        ("store = { 403 = 'release' }", Named, (403, "", ""), Release),
+        ("store = { 4xx = 'release' }", Named, (403, "", ""), Release),
+        ("store = { 4xx = 'release' }", Verified, (403, "", ""), Release),
+        ("", Named, (401, "idempotency-outcome: retryable", ""), Release),
+        ("", Named, (401, "idempotency-problem: unauthenticated; executed=no", ""), Release),
+        (NATURAL, Verified, (402, "", ""), Release),
+    ] {
+        for (money, late) in [(MONEY, late), ("", Release)] {
+            let policy = policy(&format!("{money}\n{settings}"));
+            let route = policy.matching(&http::Method::POST, "/x");
+            let rules = route.effect_rules(caller, Application);
+            let effects = [false, true].map(|is_late| effect_if(&rules, reply, is_late));
+            assert_eq!(effects, [Release, late], "{money} {settings} {caller:?} {reply:?}");
+        }
+    }
+    assert_eq!(effect_if(&rules(MONEY, Application), (403, "", ""), true), Store);
 }
 
 #[test]
@@ -367,7 +399,8 @@ fn published_terms_show_the_rules_that_take_effect() {
         terms["operations"][0]["replay"].clone()
     };
     assert_eq!(replay("", Application)["store"], json!({}));
-    assert_eq!(replay(MONEY, Application)["store"], json!({ "429": "unknown", "503": "unknown" }));
+    let of_money = json!({ "308": "store", "429": "unknown", "503": "unknown" });
+    assert_eq!(replay(MONEY, Application)["store"], of_money);
     assert_eq!(replay(WEBHOOK, Application)["store"]["5xx"], "unknown");
     let released = format!("{WEBHOOK}\nstore = {{ 500 = 'release' }}");
     assert_eq!(replay(&released, Application)["store"]["500"], "release");

@@ -1,7 +1,8 @@
-//! Tells a prompt response from one that a timeout layer may have sent.
+//! Tells a prompt refusal from one that may follow a handler's work.
 //!
-//! Such a layer answers 503 while its handler goes on. Only the delay distinguishes that from the
-//! 503 of maintenance or load shedding, which comes before any work.
+//! A timeout layer answers 503 while its handler goes on. Only the delay distinguishes that from
+//! the 503 of maintenance or load shedding, which comes before any work. The same holds for the 401
+//! of a provider that a handler calls after its charge, and the API's own 401.
 
 use std::time::Duration;
 

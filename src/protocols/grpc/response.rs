@@ -78,14 +78,16 @@ impl EffectRules {
             return self.effect_without_status(response);
         };
         let pushback = rpc.metadata.get(PUSHBACK).filter(|it| !it.is_empty());
-        if pushback.is_some_and(|it| it.as_bytes().iter().all(u8::is_ascii_digit)) {
+        let has_pushback = pushback.is_some_and(|it| it.as_bytes().iter().all(u8::is_ascii_digit));
+        if has_pushback {
             rpc.metadata.insert(RETRY_AFTER, HeaderValue::from(0));
         }
         // `grpc-status` would pass for nginx's error page, but a bridge has made this status a 504.
         if rpc.code == RpcCode::DeadlineExceeded && response.status == 504 {
             rpc.metadata.remove(STATUS);
         }
-        let equivalent = self.equivalent(&rpc, response);
+        let equivalent =
+            ResponseParts { is_declared_refusal: has_pushback, ..self.equivalent(&rpc, response) };
         let status = equivalent.status;
         let effect = self.effect_of_http(&equivalent);
         let is_sound = match effect {
@@ -295,6 +297,7 @@ mod tests {
         for (settings, metadata, expected) in [
             ("", "", Unknown),
             ("", "grpc-retry-pushback-ms: -1", Unknown),
+            ("", "retry-after: 1", Unknown),
             ("", "grpc-retry-pushback-ms: 50", Release),
             ("store = { 429 = 'release' }", "", Release),
         ] {

@@ -17,7 +17,7 @@ use crate::config::{
 };
 use crate::gateway::dry_run::{DryRun, Identification, Reason, Verdict};
 use crate::problem::{Code, Problem};
-use crate::protocols::effect::{EffectRules, exact_rule};
+use crate::protocols::effect::EffectRules;
 use crate::service::naming::ForwardedKey;
 
 pub(in crate::cli) const BELOW: &str = "The rest describes a protected request.";
@@ -114,15 +114,14 @@ impl Report {
 
 /// The statuses whose effect depends on more than their number, each sentence after a space.
 fn describe_exceptions(rules: &EffectRules) -> String {
-    let sentences = [
-        (307, true, " A 307 that leads back to this operation is released."),
-        (429, rules.money, " A 429 with Retry-After or a used-up rate limit is released."),
-        (503, !rules.money, " A 503 that takes a second or more is unknown."),
-    ];
-    let applying = sentences
-        .into_iter()
-        .filter(|(status, applies, _)| *applies && exact_rule(&rules.statuses, *status).is_none());
-    applying.map(|(.., sentence)| sentence).collect()
+    let redirects =
+        [307, 308].into_iter().filter(|status| rules.is_released_only_if_moved(*status));
+    let redirects = redirects
+        .map(|status| format!(" A {status} that leads back to this operation is released."));
+    let refusals = [401, 403, 503].into_iter().filter(|it| rules.is_released_only_if_prompt(*it));
+    let refusals =
+        refusals.map(|status| format!(" A {status} that takes a second or more is unknown."));
+    redirects.chain(refusals).collect()
 }
 
 impl Display for Report {
