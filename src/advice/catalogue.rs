@@ -16,6 +16,7 @@ use crate::config::operation::SNAPSHOT_MAX;
 use crate::config::process::REQUEST_BODY_MAX;
 use crate::config::{Profile, ReplayMode, STORED_BODY_MAX};
 use crate::protocols::Protocol;
+use crate::protocols::effect::exact_rule;
 
 pub(super) const NO_REPLAY: &str = "The first client gets the response, but a retry gets 409 \
     response-not-replayable.";
@@ -25,6 +26,7 @@ pub(super) fn entry(subject: Subject<'_>, symptom: &Symptom, seen: Evidence<'_>)
     let tally = seen.tally;
     let mut entry = match symptom {
         Symptom::StoredRefusal { .. } | Symptom::Unrouted => storage::entry(subject, symptom, seen),
+        Symptom::UnprovenLimit => unproven_limit(subject),
         Symptom::RoutineRetryAfter => None,
         Symptom::BufferedStream => buffered_stream(subject),
         Symptom::LongStream => timeouts::long_stream(subject, tally.measure),
@@ -56,6 +58,24 @@ pub(super) fn entry(subject: Subject<'_>, symptom: &Symptom, seen: Evidence<'_>)
     );
     entry.condition += &format!(" See {}.", symptom.manual());
     Some(entry)
+}
+
+fn unproven_limit(subject: Subject<'_>) -> Option<Entry> {
+    let has_rule = exact_rule(&subject.settings.store, 429).is_some();
+    (subject.settings.money && !has_rule).then(|| Entry {
+        symptom: "The API answered a payment with 429, which left its outcome unknown.".into(),
+        cost:
+            "A handler may have charged and then passed on its provider's 429, so the key is not \
+            released."
+                .into(),
+        remedy: "Did your own rate limiter send it? If so, let the limiter add \
+            Idempotency-Outcome: retryable, or move it in front of oncegate."
+            .into(),
+        condition: "If no handler can pass on a 429, you can instead add \"429\" = \"release\" to \
+            the route's \"store\" rules. The rule \"429\" = \"unknown\" ends this advice."
+            .into(),
+        ..Entry::default()
+    })
 }
 
 fn buffered_stream(subject: Subject<'_>) -> Option<Entry> {

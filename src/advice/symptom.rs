@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) enum Symptom {
     /// A refusal with `Retry-After` was stored.
     StoredRefusal { status: u16 },
+    /// A 429 has left the outcome of a payment unknown.
+    UnprovenLimit,
     /// A success had `Retry-After`. It gets no advice, but shows that the header means nothing.
     RoutineRetryAfter,
     /// A stream was held back to be stored.
@@ -59,6 +61,7 @@ impl Symptom {
     pub(crate) fn code(&self) -> &'static str {
         match self {
             Self::StoredRefusal { .. } => "stored-refusal",
+            Self::UnprovenLimit => "blocked-429",
             Self::RoutineRetryAfter => "routine-retry-after",
             Self::BufferedStream => "buffered-stream",
             Self::LongStream => "long-stream",
@@ -94,6 +97,7 @@ impl Symptom {
             Self::StoredCredential | Self::LostCookie { .. } => {
                 "docs/guides/advice.md#logins-and-baskets"
             }
+            Self::UnprovenLimit => "docs/start/policy.md#declare-your-rate-limiter",
             Self::BufferedStream | Self::LongStream => "docs/concepts/replay.md#streams",
             Self::SlowResponse => "docs/guides/upstreams.md#timeouts",
             Self::KeylessPayment => "docs/concepts/keys.md#require-a-key",

@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use http::header::SET_COOKIE;
-use http::{HeaderMap, Method, response};
+use http::{HeaderMap, Method, StatusCode, response};
 use protocol::Claim;
 
 use super::Advisor;
@@ -12,6 +12,7 @@ use crate::advice::{Symptom, cookies, ledger, repeats, responses};
 use crate::config::Rotation;
 use crate::problem::Code;
 use crate::protocols::REPLAYED;
+use crate::protocols::effect::OUTCOME;
 use crate::service::details::Details;
 use crate::service::naming::key::brings_key;
 use crate::service::site::SiteRef;
@@ -126,6 +127,15 @@ impl Advisor {
             counts.executions += 1;
             counts.unknown += 1;
         });
+    }
+
+    /// A [lost](Self::lost) attempt had a response with this head.
+    pub(crate) fn left_unknown(&self, head: &response::Parts) {
+        let is_unexplained_limit =
+            head.status == StatusCode::TOO_MANY_REQUESTS && !head.headers.contains_key(OUTCOME);
+        if self.settings.money && is_unexplained_limit {
+            self.note(Symptom::UnprovenLimit, 0);
+        }
     }
 
     /// A [lost](Self::lost) attempt had a reused connection, whose server has not gone down.

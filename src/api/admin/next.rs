@@ -33,7 +33,7 @@ impl NextView {
             actor: next.actor().name().to_owned(),
             reason: next.reason.name().to_owned(),
             at: next.at.map(time),
-            advice: advice(next.reason, generation).to_owned(),
+            advice: advice(next.reason, generation),
         })
     }
 

@@ -436,7 +436,12 @@ fn advise_on(api: &Api, finished: &Finished<'_>, outcome: &Outcome) {
                 advisor.stored_body(head, body);
             }
         }
-        (Outcome::Unknown { .. }, _) => advisor.lost(),
+        (Outcome::Unknown { .. }, response) => {
+            advisor.lost();
+            if let Some((head, _)) = response {
+                advisor.left_unknown(head);
+            }
+        }
         _ => {}
     }
 }

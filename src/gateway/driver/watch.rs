@@ -47,7 +47,10 @@ impl Watch {
                 Effect::Store => {
                     self.advisor.completed(&response.head, response.body.whole(), sent)
                 }
-                Effect::Unknown => self.advisor.lost(),
+                Effect::Unknown => {
+                    self.advisor.lost();
+                    self.advisor.left_unknown(&response.head);
+                }
                 Effect::Release => return,
             },
             ExchangeEvent::Broken | ExchangeEvent::LostOnReuse(_) => self.advisor.lost(),

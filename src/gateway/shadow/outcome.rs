@@ -144,6 +144,9 @@ impl ObservedResponse {
             }
             _ => kept(&head, policy.effect(&head, Some(&copy.bytes), 1), fits(&copy.bytes)),
         };
+        if matches!(prediction, Prediction::Unknown) {
+            advisor.left_unknown(&head);
+        }
         if let Prediction::Stored(response) = &mut prediction {
             advisor.completed(&head, (!is_cut).then_some(&copy.bytes[..]), Some(headers));
             advisor.stored(&head, (!has_progress).then_some(copy.bytes.len() as u64));

@@ -10,7 +10,21 @@ use protocol::steps::{DecisionStatus, Steps};
 
 use crate::service::journal::is_committed_without_result;
 
-pub(crate) fn advice(reason: Reason, generation: &Generation) -> &'static str {
+/// How the next 429 of a rate limiter can release its key.
+const RATE_LIMITER: &str = "If your own rate limiter sent this 429, let it add \
+    Idempotency-Outcome: retryable, or move it in front of oncegate. If no handler can pass on a \
+    provider's 429, you can instead add \"429\" = \"release\" to the route's \"store\" rules.";
+
+pub(crate) fn advice(reason: Reason, generation: &Generation) -> String {
+    let next_step = next_step(reason, generation);
+    let is_blocked = matches!(reason, Reason::OutcomeUnknown | Reason::Lookup | Reason::Expires);
+    match generation.cause() {
+        Cause::UpstreamStatus(429) if is_blocked => format!("{next_step} {RATE_LIMITER}"),
+        _ => next_step.to_owned(),
+    }
+}
+
+fn next_step(reason: Reason, generation: &Generation) -> &'static str {
     let steps = generation.journal.as_ref().map(|journal| &journal.steps);
     let is_undecided = steps.is_some_and(|steps| steps.pending_decision().is_none());
 

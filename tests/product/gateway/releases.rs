@@ -1,10 +1,10 @@
-//! Responses that look like refusals although the handler has run: a late 503, and a 307.
+//! Responses that look like refusals although the handler has run: a late error, a 429 and a redirect.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use http::Response;
+use http::{Method, Response};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -12,10 +12,10 @@ use tokio::time::sleep;
 
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::console::Admin;
-use crate::support::http::{Order, claims, parse};
+use crate::support::http::{Order, claims, parse, send};
 use crate::support::policy::{admin, api_key, policy};
 use crate::support::upstream::{Upstream, whole};
-use crate::support::{fresh_key, run};
+use crate::support::{fresh_key, run, until};
 
 const LATE: Duration = Duration::from_secs(1);
 
@@ -28,8 +28,12 @@ async fn start(rest: &str) -> (Cluster, Upstream) {
 }
 
 fn redirect(api: &Upstream, path: &str, location: &'static str) {
+    respond(api, path, 307, ("location", location));
+}
+
+fn respond(api: &Upstream, path: &str, status: u16, (name, value): (&'static str, &'static str)) {
     api.on(path, move |_, _| {
-        Response::builder().status(307).header("location", location).body(whole("")).unwrap()
+        Response::builder().status(status).header(name, value).body(whole("")).unwrap()
     });
 }
 
@@ -108,6 +112,95 @@ fn late_503_of_middleware_blocks_its_key_unless_only_the_report_was_slow() {
         let report = completion(&late, 503, &[("retry-after", "1")]);
         assert_eq!(middleware(&cluster, "/complete", report).await["response"]["status"], 504);
         assert_eq!(claim(&cluster, "late", "/orders").await["response"]["status"], 409);
+    });
+}
+
+#[test]
+fn payment_that_passes_on_a_providers_refusal_runs_once() {
+    run(async {
+        let rest = "[defaults]\nmoney = true\n\
+            [[operation]]\nmatch = 'POST /declared'\nstore = { 401 = 'release', 429 = 'release' }\n\
+            [[operation]]\nmatch = 'POST /guest'\ntenant = 'guests'\n\
+            [[operation]]\nmatch = 'POST /ordinary'\nmoney = false\n";
+        let (cluster, api) = start(rest).await;
+        respond(&api, "/provider", 429, ("retry-after", "1"));
+        respond(&api, "/last-admitted", 429, ("x-ratelimit-remaining", "0"));
+        respond(&api, "/limiter", 429, ("idempotency-outcome", "retryable"));
+        let cases = [
+            ("/provider", 1),
+            ("/last-admitted", 1),
+            ("/pay?status=401&hold=1200", 1),
+            ("/guest?status=403&hold=1200", 1),
+            ("/limiter", 2),
+            ("/pay?status=401", 2),
+            ("/guest?status=403", 2),
+            ("/declared?status=429", 2),
+            ("/declared?status=401&hold=1200", 2),
+            ("/ordinary?status=429", 2),
+            ("/ordinary?status=401&hold=1200", 2),
+        ];
+        let twice = cases.map(async |(path, _)| {
+            let key = fresh_key();
+            let token = format!("Bearer {}", api_key("a"));
+            let mut headers = vec![("idempotency-key", &*key)];
+            headers.extend((!path.starts_with("/guest")).then_some(("authorization", &*token)));
+            for _ in 0..2 {
+                send(cluster.gateway(0), Method::POST, path, &headers, "").await.unwrap();
+            }
+            (path, api.executions(&key))
+        });
+        assert_eq!(join_all(twice).await, cases);
+    });
+}
+
+#[test]
+fn blocked_429_names_its_remedies_in_the_record_and_the_advice() {
+    run(async {
+        let rest = "[defaults]\nmoney = true\n\
+            [[operation]]\nmatch = 'POST /observed'\nmode = 'shadow'\n";
+        let (cluster, api) = start(rest).await;
+        for path in ["/pay", "/observed"] {
+            respond(&api, path, 429, ("retry-after", "1"));
+            Order::new("k").path(path).try_post(cluster.gateway(0)).await.unwrap();
+        }
+        let grant = claim(&cluster, "k", "/embedded").await;
+        middleware(&cluster, "/complete", completion(&grant, 429, &[("retry-after", "1")])).await;
+
+        let operator = Admin("ops", cluster.api(0));
+        let listed = operator.get("records?state=indeterminate").await;
+        assert_eq!(listed["records"].as_array().unwrap().len(), 2, "{listed}");
+        for record in listed["records"].as_array().unwrap() {
+            let advice = record["next"]["advice"].as_str().unwrap();
+            assert!(advice.contains("Idempotency-Outcome: retryable"), "{advice}");
+            assert!(advice.contains("in front of oncegate"), "{advice}");
+        }
+        until("each route has the advice", async || {
+            let report = operator.get("policy/advice").await;
+            let entries = report["advice"].as_array().unwrap().iter();
+            entries.filter(|entry| entry["code"] == "blocked-429").count() == 3
+        })
+        .await;
+    });
+}
+
+#[test]
+fn payments_308_to_another_page_is_stored_and_followed() {
+    run(async {
+        let rest = format!("{ACCOUNT}[[operation]]\nmatch = 'POST /pay'\nmoney = true\n");
+        let (cluster, api) = start(&rest).await;
+        respond(&api, "/pay/", 308, ("location", "/pay"));
+        respond(&api, "/pay", 308, ("location", "/receipt"));
+        respond(&api, "/ordinary", 308, ("location", "/receipt"));
+        let post = async |key, path| Order::new(key).path(path).post(cluster.gateway(0)).await;
+
+        assert_eq!(post("k", "/pay/").await.header("location"), Some("/pay"));
+        for is_retry in [false, true] {
+            let (paid, receipt) = (post("k", "/pay").await, post("k", "/receipt").await);
+            assert_eq!((paid.header("location"), paid.is_replay()), (Some("/receipt"), is_retry));
+            assert_eq!((receipt.status.as_u16(), receipt.is_replay()), (201, is_retry));
+            assert!(!post("other", "/ordinary").await.is_replay());
+        }
+        assert_eq!((api.executions("k"), api.executions("other")), (3, 2));
     });
 }
 
