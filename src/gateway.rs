@@ -28,6 +28,7 @@ mod prepare;
 mod read_ahead;
 mod refresh;
 mod request;
+mod requester;
 mod response;
 mod shadow;
 mod store_policy;

@@ -10,6 +10,7 @@ use http::request::Parts;
 use tokio::time::timeout;
 
 use super::Gateway;
+use super::requester::Requester;
 use super::upstream::{Protection, Source, Upstream};
 use crate::admission::{BodyMemory, Holder, InFlight, Refusal, Reservation};
 use crate::auth::tenant::{Identity, Use};
@@ -73,9 +74,16 @@ impl Gateway {
         &self,
         matched: &RouteMatch<'_>,
         head: &Parts,
+        client: &Client,
         identity: &Identity,
     ) -> Upstream {
-        let caller = (&identity.tenant, &identity.credential);
+        let caller = Requester {
+            identity,
+            headers: &head.headers,
+            address: client.address.ip(),
+            auth: &self.shared.policy.auth,
+            operation: matched.settings,
+        };
         let mut source = Source::new(caller, (&head.method, &matched.settings.name));
         if matched.settings.route.as_ref().is_none_or(Route::has_rest) {
             source = source.at(matched.path.as_deref().unwrap_or(head.uri.path()));

@@ -47,6 +47,7 @@ use crate::service::backend::Store;
 use crate::service::blocked_key;
 use crate::service::claim_input::ClaimInput;
 use crate::service::misrouted;
+use crate::service::naming::ClusterPolicy;
 use crate::service::redirect::follower;
 use crate::service::submit::CheckError;
 use crate::service::{journal, submit};
@@ -63,6 +64,8 @@ pub(crate) struct Job {
     pub(crate) backend: Store,
     /// The user's API.
     pub(crate) upstream: Upstream,
+    /// The policy under which the request was matched.
+    pub(crate) policy: Arc<ClusterPolicy>,
     /// The claim, with `seen` set to the backend's current position.
     pub(crate) claim: Claim,
     /// Whose share of a full link the claim uses, if its name does not say.
@@ -102,6 +105,8 @@ struct Driver {
     replies: FuturesUnordered<BoxFuture<ShardReply>>,
     /// A persistent claim error to report to the client.
     refusal: Option<Box<Problem>>,
+    /// When to retry, if the request was not sent because its route is failing.
+    held_back: Option<Duration>,
     /// Whether a reply showed that an earlier attempt of this request may have executed.
     is_retry: bool,
     /// The report in the latest marker.
@@ -154,6 +159,7 @@ impl Job {
             client: Some(client),
             replies: FuturesUnordered::new(),
             refusal: None,
+            held_back: None,
             is_retry: false,
             steps: None,
             is_declined: false,
@@ -215,13 +221,16 @@ impl Driver {
             Action::Read { number, name } => self.read(number, name),
             Action::Connect { fence, generation, attempt_no, fresh } => {
                 self.attempt = Some(Attempt { fence, generation, attempt_no });
-                self.job.upstream.admit(attempt_no == 1 && !fresh);
+                // Only a new key can be refused, because no earlier attempt of it has executed.
+                let is_new_key = attempt_no == 1 && !fresh;
+                let may_be_refused = is_new_key && self.job.upstream.note_new_key();
                 let upstream = self.job.upstream.clone();
                 // Behind a TCP proxy, only a new connection can reach another replica.
                 let fresh = fresh || self.is_declined;
                 self.exchange = Exchange::Step(match (&self.operation, attempt_no) {
-                    (None, 1) if upstream.is_suspect && !fresh => {
-                        Box::pin(exchange::connect_unless_down(upstream, &self.job.outgoing))
+                    _ if may_be_refused => {
+                        let Job { outgoing, policy, .. } = &*self.job;
+                        Box::pin(exchange::connect_unless_refused(upstream, outgoing, policy))
                     }
                     (Some(_), 1) => Box::pin(resend::connect_across_restart(upstream, fresh)),
                     (Some(_), 3..) => Box::pin(resend::connect_across_outage(upstream, fresh)),
@@ -389,8 +398,8 @@ impl Driver {
                 self.job.terms.render_problem(journal::blocked(self.job.terms.indeterminate_status))
             }
             (ClientResponse::Indeterminate, _) => return self.report_blocked(client),
-            (reply @ ClientResponse::Unreachable { .. }, _) if self.job.upstream.is_refused => {
-                self.job.terms.render_problem(response::service_failing(&reply))
+            (reply @ ClientResponse::Unreachable { .. }, _) if let Some(pause) = self.held_back => {
+                self.job.terms.render_problem(response::service_failing(&reply, pause))
             }
             (ClientResponse::InProgress { lease_left }, _) => {
                 return drop(client.send(waiting::conflict(&self.job, lease_left)));
@@ -534,8 +543,8 @@ impl Driver {
                 UpstreamEvent::Ready
             }
             ExchangeEvent::Unsent { pooled } => UpstreamEvent::Unsent { pooled },
-            ExchangeEvent::Refused => {
-                self.job.upstream.is_refused = true;
+            ExchangeEvent::Refused { retry_after } => {
+                self.held_back = Some(retry_after);
                 UpstreamEvent::Unsent { pooled: false }
             }
             ExchangeEvent::Broken => UpstreamEvent::Broken,

@@ -20,9 +20,8 @@ use super::headers::{self, Attempt};
 use super::metrics;
 use super::store_policy::StorePolicy;
 use super::streaming_body::StreamingBody;
-use super::upstream::{
-    ClosingServer, Connection, Prefixed, Reply, SendError, Upstream, outage_probe,
-};
+use super::upstream::{ClosingServer, Connection, Prefixed, Reply, SendError, Upstream};
+use crate::config::Policy;
 use crate::net::rpc::{RpcProtocol, trailer_frame};
 use crate::net::tls::is_certificate_rejection;
 use crate::protocols::effect::timing;
@@ -54,8 +53,11 @@ impl ClientPresence {
 pub(crate) enum ExchangeEvent {
     /// A connection is ready; nothing was sent.
     Ready(Box<Connection>),
-    /// The request is not sent, because its route is down.
-    Refused,
+    /// The request is not sent, because its route is failing.
+    Refused {
+        /// When a retry may be sent.
+        retry_after: Duration,
+    },
     /// The request was definitely not sent.
     Unsent {
         /// Whether the connection was reused from the pool.
@@ -100,7 +102,7 @@ impl ExchangeEvent {
     fn label(&self) -> &'static str {
         match self {
             Self::Ready(_) => "ready",
-            Self::Refused | Self::Unsent { .. } => "unsent",
+            Self::Refused { .. } | Self::Unsent { .. } => "unsent",
             Self::Answered(_) => "answered",
             Self::Broken | Self::LostOnReuse(_) => "broken",
         }
@@ -109,9 +111,6 @@ impl ExchangeEvent {
 
 /// Gets a connection. `fresh` bypasses the pool.
 pub(crate) async fn connect(upstream: Upstream, fresh: bool) -> ExchangeEvent {
-    if upstream.is_refused {
-        return ExchangeEvent::Unsent { pooled: false };
-    }
     let connection =
         if fresh { upstream.fresh_connection().await } else { upstream.connection().await };
     match connection {
@@ -123,17 +122,18 @@ pub(crate) async fn connect(upstream: Upstream, fresh: bool) -> ExchangeEvent {
     }
 }
 
-/// Like [`connect`], for a new key on a route that has just blocked one.
-pub(crate) fn connect_unless_down(
+/// Like [`connect`], for a new key on a route that has failed.
+pub(crate) fn connect_unless_refused(
     mut upstream: Upstream,
     outgoing: &UpstreamRequest,
+    policy: &Policy,
 ) -> impl Future<Output = ExchangeEvent> + Send + 'static {
-    let probe = outage_probe(&outgoing.target, &outgoing.headers().0);
+    let probe = upstream.outage_probe(policy, outgoing.target.path(), &outgoing.headers().0);
     async move {
-        if upstream.is_refused || !upstream.refuses_suspect(probe).await {
-            return connect(upstream, false).await;
+        match upstream.admit(probe).await {
+            Ok(()) => connect(upstream, false).await,
+            Err(retry_after) => ExchangeEvent::Refused { retry_after },
         }
-        ExchangeEvent::Refused
     }
 }
 
@@ -181,7 +181,7 @@ pub(crate) fn send(
                 Some((status, effect)) => report.responded(status, effect),
                 None => report.unsent(),
             },
-            ExchangeEvent::Refused | ExchangeEvent::Unsent { .. } => report.unsent(),
+            ExchangeEvent::Refused { .. } | ExchangeEvent::Unsent { .. } => report.unsent(),
             ExchangeEvent::Ready(_) | ExchangeEvent::Broken | ExchangeEvent::LostOnReuse(_) => {
                 drop(report);
             }

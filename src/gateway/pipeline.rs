@@ -373,7 +373,8 @@ impl Gateway {
         };
         Box::new(Job {
             backend,
-            upstream: self.upstream_for(matched, head, identity),
+            upstream: self.upstream_for(matched, head, client, identity),
+            policy: Arc::clone(&self.shared.policy),
             claim,
             input,
             answer_within: operation.max_execution.plus(operation.lease),

@@ -1,6 +1,7 @@
 //! Renders the result of an execution as an HTTP response.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
@@ -200,9 +201,10 @@ fn unclear_redirect(status: StatusCode) -> Problem {
 }
 
 /// The refusal of a new key while its service keeps failing.
-pub(super) fn service_failing(unreachable: &ClientResponse) -> Problem {
+pub(super) fn service_failing(unreachable: &ClientResponse, retry_after: Duration) -> Problem {
     let detail = "recent requests to the upstream have all failed, so this one was not sent";
-    failed(unreachable).with_detail(detail).retry_after(Millis::from_secs(1))
+    let retry_after = Millis::from_secs(retry_after.as_secs_f64().ceil() as u64);
+    failed(unreachable).with_detail(detail).retry_after(retry_after)
 }
 
 fn failed(response: &ClientResponse) -> Problem {

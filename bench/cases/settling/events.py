@@ -55,7 +55,7 @@ async def restore(shop: Shop, buyers: Buyers) -> None:
 
 EVENTS = {
     "database-down": Event("The database is down for 60 s", database_down, 46),
-    "maintenance": Event("Maintenance mode for 20 s, with 40 buyers", maintenance, 5),
+    "maintenance": Event("Maintenance mode for 20 s, with 40 buyers", maintenance, 12),
     "overload": Event("Four times the API's capacity for 30 s", overload, 0),
     "restore": Event("A restore under load", restore, None),
 }

@@ -102,6 +102,12 @@ impl Routes {
 }
 
 impl Policy {
+    /// Whether any variant of `path` belongs to a listed route, of any method or service.
+    pub(crate) fn lists_path(&self, path: &str) -> bool {
+        let path = RequestPath::new(path);
+        self.routes.entries.iter().any(|Entry { route, .. }| route.may_be_of(route.method(), &path))
+    }
+
     /// The operation of a request in `service`, which may be one that applies to all services.
     pub(super) fn route_of<'a>(
         &'a self,

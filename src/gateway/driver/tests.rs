@@ -105,6 +105,7 @@ impl Bench {
             resumes: None,
             backend: self.backend.store(),
             upstream: self.upstream.clone(),
+            policy: Arc::clone(&policy),
             claim,
             input: Arc::new(ClaimInput::new(
                 ClaimContent::Opaque(Fingerprint::opaque(body).unwrap()),

@@ -54,7 +54,9 @@ impl Watch {
                 Effect::Release => return,
             },
             ExchangeEvent::Broken | ExchangeEvent::LostOnReuse(_) => self.advisor.lost(),
-            ExchangeEvent::Ready(_) | ExchangeEvent::Refused | ExchangeEvent::Unsent { .. } => {
+            ExchangeEvent::Ready(_)
+            | ExchangeEvent::Refused { .. }
+            | ExchangeEvent::Unsent { .. } => {
                 return;
             }
         }

@@ -44,10 +44,8 @@ pub(crate) struct Upstream {
     pub(super) protection: Protection,
     /// How long a request is kept out of the accept queue of a server that may only be busy.
     pub(super) accept_wait: Duration,
-    /// Whether [`Self::admit`] has decided that this handle's request is not to be sent.
-    pub(crate) is_refused: bool,
-    /// Whether its route had just blocked a key when the request was admitted.
-    pub(crate) is_suspect: bool,
+    /// Whether its route had already failed when this handle's request got its grant.
+    pub(super) follows_failure: bool,
     /// Whether its request's timeout has been counted. Only a request that listens has this flag.
     pub(super) has_timed_out: Option<Arc<AtomicBool>>,
     /// The replica that had the previous attempt of this handle's request.
@@ -84,8 +82,7 @@ impl Upstream {
             source: Source::default(),
             protection: Protection::Unprotected,
             accept_wait: pool.timeouts.connect * 4 / 5,
-            is_refused: false,
-            is_suspect: false,
+            follows_failure: false,
             has_timed_out: None,
             avoided: None,
             stays: false,

@@ -2,20 +2,22 @@
 //! and refuses new keys while all fail. A success on that route ends either state.
 //!
 //! Each trial of a failing route may block a key, so trials become rarer as its outage lasts. An
-//! outage that [shows without a key](super::suspects) needs almost none.
+//! outage that [shows without a key](super::outage) needs almost none.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use axum::body::Body;
+use http::Request;
 use metrics::{Counter, counter};
 use protocol::policy::Effect;
+use tokio::time::Instant;
 
 use super::replica::Replica;
 use super::source::{Protection, Source};
-use super::streak::{Limits, Streaks};
-use super::suspects::Suspects;
+use super::streak::{Failure, Limits, Streaks};
 use super::{Connection, Upstream};
 use crate::telemetry::metrics::gateway::UPSTREAM_REFUSED_KEYS;
 
@@ -52,7 +54,8 @@ struct State {
     /// Recent callers and shapes of paths whose last request succeeded. They are not refused, so a
     /// client that fails under many credentials cannot pass for an outage.
     trusted: VecDeque<(u64, u64)>,
-    suspects: Suspects,
+    /// When a protected request last succeeded. Checks that failed before that are not believed.
+    succeeded_at: Option<Instant>,
 }
 
 impl Failures {
@@ -61,20 +64,8 @@ impl Failures {
         Self {
             service: service.to_owned(),
             refused_keys: counter!(UPSTREAM_REFUSED_KEYS, "service" => service.to_owned()),
-            state: Mutex::new(State {
-                outages,
-                trusted: VecDeque::new(),
-                suspects: Suspects::default(),
-            }),
+            state: Mutex::new(State { outages, trusted: VecDeque::new(), succeeded_at: None }),
         }
-    }
-
-    pub(super) fn with_suspects<T>(&self, action: impl FnOnce(&mut Suspects) -> T) -> T {
-        action(&mut self.state().suspects)
-    }
-
-    pub(super) fn count_refusal(&self, is_refused: bool) {
-        self.refused_keys.increment(u64::from(is_refused));
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -83,22 +74,47 @@ impl Failures {
 }
 
 impl Upstream {
-    /// Decides whether a request that holds a grant is sent. Only a new key can be refused, and
-    /// only after its claim, which shows that no earlier attempt has executed.
-    pub(crate) fn admit(&mut self, is_new_key: bool) {
-        self.is_refused = is_new_key && !self.admits_new_key();
-        if is_new_key && self.protection == Protection::Keyed {
-            self.is_suspect = self.failures.state().suspects.contains(self.source.shape);
-        }
+    /// Notes that this handle's request has a new key. Returns whether it needs [`Self::admit`].
+    pub(crate) fn note_new_key(&mut self) -> bool {
+        let outages = &self.failures.state().outages;
+        self.follows_failure = outages.widest_failure(self.source).is_some();
+        self.protection == Protection::Keyed
+            && (self.follows_failure || outages.is_failing(self.source))
     }
 
-    fn admits_new_key(&self) -> bool {
+    /// Decides whether a new key is sent although requests have failed.
+    ///
+    /// # Errors
+    ///
+    /// With the time after which a retry may be sent.
+    pub(crate) async fn admit(&mut self, probe: Option<Request<Body>>) -> Result<(), Duration> {
+        let (failure, succeeded_at) = {
+            let state = self.failures.state();
+            (state.outages.widest_failure(self.source), state.succeeded_at)
+        };
+        let is_down = match (failure, probe) {
+            (None | Some(Failure::Rejection), _) => false,
+            _ if self.fails_checks_since(succeeded_at) => true,
+            (Some(Failure::Unavailable), Some(probe)) => self.is_unavailable(probe).await,
+            _ => false,
+        };
+        self.admit_as_trial(is_down)
+    }
+
+    fn admit_as_trial(&self, is_down: bool) -> Result<(), Duration> {
         let State { outages, trusted, .. } = &mut *self.failures.state();
-        let admits = self.protection != Protection::Keyed
-            || trusted.contains(&trust_key(self.source))
-            || outages.admit(self.source);
-        self.failures.count_refusal(!admits);
-        admits
+        outages.observe(self.source, is_down);
+        if !is_down && trusted.contains(&trust_key(self.source)) {
+            return Ok(());
+        }
+        let Some(trial_at) = outages.next_trial(self.source) else {
+            outages.begin_trial(self.source);
+            return Ok(());
+        };
+
+        self.failures.refused_keys.increment(1);
+        // While the API is down, any retry may be the one that finds it up again.
+        Err(if is_down { SECOND } else { trial_at - Instant::now() })
     }
 
     /// Prepares this handle and its clones for [`Self::note_timeout`].
@@ -109,8 +125,7 @@ impl Upstream {
     /// Counts a request that has timed out, although its response is still awaited. The end of
     /// that wait is not counted again, because the route may have recovered by then.
     pub(crate) fn note_timeout(&self) {
-        self.note_blocked(None);
-        self.lost_key();
+        self.lost_key(Failure::Error);
         self.has_timed_out.iter().for_each(|flag| flag.store(true, Relaxed));
     }
 
@@ -133,34 +148,33 @@ impl Upstream {
             return;
         }
 
-        let State { outages, trusted, suspects } = &mut *self.failures.state();
-        outages.succeeded(self.source);
-        suspects.succeeded(self.source.shape, self.is_suspect);
+        let State { outages, trusted, succeeded_at } = &mut *self.failures.state();
+        outages.succeeded(self.source, self.follows_failure);
+        *succeeded_at = Some(Instant::now());
         if !trusted.contains(&trust_key(self.source)) {
             trusted.truncate(TRUSTED_MAX - 1);
             trusted.push_front(trust_key(self.source));
         }
     }
 
-    fn failed(&self, replica: &Replica, effect: Effect) {
-        let mut others = self.peers_of(replica).filter(|other| other.index != replica.index);
-        let is_outlier = others.any(|other| other.health.would_serve(self.source, self.protection));
-        replica.health.request_failed(self.source, self.protection, is_outlier);
+    fn failed(&self, replica: &Replica, failure: Failure, effect: Effect) {
+        if failure == Failure::Rejection {
+            replica.health.request_succeeded(self.source, self.protection);
+        } else {
+            let mut others = self.peers_of(replica).filter(|other| other.index != replica.index);
+            let is_outlier =
+                others.any(|other| other.health.would_serve(self.source, self.protection));
+            replica.health.request_failed(self.source, self.protection, is_outlier);
+        }
         if self.protection == Protection::Keyed && effect != Effect::Release && !self.is_counted() {
-            self.lost_key();
+            self.lost_key(failure);
         }
     }
 
-    fn note_blocked(&self, status: Option<u16>) {
-        if self.protection == Protection::Keyed && !self.is_counted() {
-            self.failures.state().suspects.blocked(self.source.shape, status);
-        }
-    }
-
-    fn lost_key(&self) {
+    fn lost_key(&self, failure: Failure) {
         let State { outages, trusted, .. } = &mut *self.failures.state();
         trusted.retain(|key| *key != trust_key(self.source));
-        if outages.failed(self.source, true) {
+        if outages.failed(self.source, failure, true) {
             let service = &self.failures.service;
             tracing::warn!(service, "service keeps failing; refusing new keys");
         }
@@ -180,16 +194,14 @@ pub(crate) struct Report<'a> {
 
 impl Report<'_> {
     pub(crate) fn responded(mut self, status: u16, effect: Effect) {
-        match self.replica.take() {
-            Some(replica) if status >= 500 => {
-                if effect == Effect::Unknown {
-                    self.upstream.note_blocked(Some(status));
-                }
-                self.upstream.failed(&replica, effect);
-            }
-            Some(replica) => self.upstream.succeeded(&replica),
-            None => {}
-        }
+        let Some(replica) = self.replica.take() else { return };
+        let failure = match status {
+            503 => Failure::Unavailable,
+            500.. => Failure::Error,
+            400.. if effect == Effect::Unknown => Failure::Rejection,
+            _ => return self.upstream.succeeded(&replica),
+        };
+        self.upstream.failed(&replica, failure, effect);
     }
 
     pub(crate) fn unsent(mut self) {
@@ -202,8 +214,7 @@ impl Drop for Report<'_> {
         if let Some(replica) = &self.replica
             && self.upstream.protection != Protection::Unprotected
         {
-            self.upstream.note_blocked(None);
-            self.upstream.failed(replica, Effect::Unknown);
+            self.upstream.failed(replica, Failure::Error, Effect::Unknown);
         }
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::checks::CheckRun;
 use super::source::{Protection, Source};
-use super::streak::{Limits, Streaks};
+use super::streak::{Failure, Limits, Streaks};
 use crate::telemetry::metrics::gateway::{
     BACKUP_ROLE, ORDINARY_ROLE, UPSTREAM_AVAILABLE, UPSTREAM_EJECTIONS, UPSTREAM_HEALTHY,
 };
@@ -161,21 +161,21 @@ impl Health {
     }
 
     pub(super) fn is_ejected(&self, source: Source, protection: Protection) -> bool {
-        self.state().streaks(protection).holds_back(source)
+        self.state().streaks(protection).next_trial(source).is_some()
     }
 
     /// Makes a request the trial of an ejected replica, if one is due.
     pub(super) fn begin_trial(&self, source: Source, protection: Protection) {
-        self.state().streaks(protection).admit(source);
+        self.state().streaks(protection).begin_trial(source);
     }
 
     pub(super) fn request_succeeded(&self, source: Source, protection: Protection) {
-        self.state().streaks(protection).succeeded(source);
+        self.state().streaks(protection).succeeded(source, true);
     }
 
     /// Counts a failed request. It can eject the replica only if another `would_serve` it.
     pub(super) fn request_failed(&self, source: Source, protection: Protection, is_outlier: bool) {
-        if self.state().streaks(protection).failed(source, is_outlier) {
+        if self.state().streaks(protection).failed(source, Failure::Error, is_outlier) {
             let Self { service, replica, .. } = self;
             tracing::warn!(service, replica, "upstream keeps failing; ejected");
             metrics::counter!(UPSTREAM_EJECTIONS, &self.labels()).increment(1);

@@ -41,6 +41,11 @@ impl Rewrite {
         &self.host
     }
 
+    /// The path by which a client reaches the API's own `/`.
+    pub(super) fn root(&self) -> String {
+        format!("{}/", self.strip)
+    }
+
     pub(super) fn request<B>(&self, request: &mut Request<B>) {
         if self.replaces_host || !request.headers().contains_key(HOST) {
             request.headers_mut().insert(HOST, self.host.clone());

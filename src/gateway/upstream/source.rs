@@ -42,7 +42,10 @@ impl Source {
         for segment in path.split('/') {
             Some(segment).filter(|segment| !may_be_id(segment)).hash(&mut shape);
         }
-        Self { shape: shape.finish(), route: HASHER.hash_one((self.operation, path)), ..self }
+        let shape = shape.finish();
+        let has_id = path.split('/').any(may_be_id);
+        let route = if has_id { HASHER.hash_one((self.operation, path)) } else { shape };
+        Self { shape, route, ..self }
     }
 }
 

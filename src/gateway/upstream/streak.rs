@@ -17,6 +17,10 @@
 //!   other callers who have failed, and everybody else each have their own trials. Bad requests
 //!   therefore cannot use up the trials of good ones.
 //!
+//! A health check or a probe can show that the API is [down](super::outage) without a key. The
+//! route's streak then holds everybody back from its first failure on, and has few trials. When
+//! that evidence ends, the streak holds back only if it has tripped, and a trial is due at once.
+//!
 //! A streak is forgotten after a while without a trial or a failure. `failures` says what it means
 //! to hold a request back: avoiding one replica, or refusing a new key.
 
@@ -36,6 +40,23 @@ const IDLE_INTERVALS_MAX: u32 = 6;
 
 /// How much rarer the trials of the worst caller are while other callers make trials too.
 const WORST_CALLER_INTERVALS: u32 = 4;
+
+/// When the first trial is due while the API seems down. It soon exposes a wrong probe or check.
+const DOWN_FIRST_TRIAL: Duration = Duration::from_secs(1);
+
+/// The time between the later trials, each of which is likely to block a key.
+const DOWN_TRIAL_INTERVAL: Duration = Duration::from_secs(15);
+
+/// What a failure suggests, from the narrowest cause to the widest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Failure {
+    /// A 4xx, which is about its caller.
+    Rejection,
+    /// Another 5xx than 503, or no response.
+    Error,
+    /// A 503.
+    Unavailable,
+}
 
 /// Each group has its own trials, so that bad requests cannot use up those of other callers.
 #[derive(Clone, Copy)]
@@ -58,6 +79,9 @@ pub(super) struct Limits {
 
 /// The streak of each route, which no other route's success ends, and one across all routes, which
 /// finds a total failure before each route has had a streak of its own.
+///
+/// Unlisted paths that differ only in IDs are separate routes, but probably go down together. They
+/// share one more streak, which never trips and holds them back only while the API is down.
 pub(super) struct Streaks {
     route_limits: &'static Limits,
     overall_limits: &'static Limits,
@@ -70,22 +94,37 @@ impl Streaks {
         Self { route_limits, overall_limits, routes: HashMap::new(), overall: None }
     }
 
-    pub(super) fn succeeded(&mut self, source: Source) {
+    /// Ends the streaks of `source`. If its request was sent before their first failure, the API
+    /// may have become unavailable since, so a 503 is remembered.
+    pub(super) fn succeeded(&mut self, source: Source, follows_failure: bool) {
         self.overall = None;
-        if !self.routes.is_empty() {
-            self.routes.remove(&self.key(source));
+        if self.routes.is_empty() {
+            return;
+        }
+        for key in self.keys(source) {
+            match self.routes.get_mut(&key) {
+                Some(streak) if !follows_failure && streak.widest == Failure::Unavailable => {
+                    streak.forget_counts();
+                }
+                _ => drop(self.routes.remove(&key)),
+            }
         }
     }
 
     /// Counts a failure, and returns whether it has tripped a streak.
-    pub(super) fn failed(&mut self, source: Source, may_trip: bool) -> bool {
-        let key = self.key(source);
-        if self.routes.len() >= TRACKED_MAX && !self.routes.contains_key(&key) {
-            self.evict_weakest();
-        }
-        let route = self.routes.entry(key).or_insert_with(|| Streak::new(self.route_limits));
+    pub(super) fn failed(&mut self, source: Source, failure: Failure, may_trip: bool) -> bool {
         let overall = self.overall.get_or_insert_with(|| Streak::new(self.overall_limits));
-        [route, overall].map(|streak| streak.add(source, may_trip)).contains(&true)
+        let mut has_tripped = overall.add(source, failure, may_trip);
+
+        let own_key = (self.route_limits.route)(source);
+        for key in self.keys(source) {
+            if self.routes.len() >= TRACKED_MAX && !self.routes.contains_key(&key) {
+                self.evict_weakest();
+            }
+            let route = self.routes.entry(key).or_insert_with(|| Streak::new(self.route_limits));
+            has_tripped |= route.add(source, failure, may_trip && key == own_key);
+        }
+        has_tripped
     }
 
     /// Whether the latest request has failed, or the latest one on the route of `source`.
@@ -93,29 +132,47 @@ impl Streaks {
         self.of(source).any(|streak| !streak.is_stale())
     }
 
-    /// Whether a request from `source` is expected to fail, and is not due as a trial.
-    pub(super) fn holds_back(&self, source: Source) -> bool {
-        self.of(source).any(|streak| streak.holds_back(source))
+    /// The widest failure since the last success on the route of `source`, however long ago.
+    pub(super) fn widest_failure(&self, source: Source) -> Option<Failure> {
+        self.routes.get(&source.shape).map(|streak| streak.widest)
     }
 
-    /// Returns whether a request may be sent, and counts it as a trial if one is due.
-    pub(super) fn admit(&mut self, source: Source) -> bool {
-        if self.holds_back(source) {
-            return false;
+    /// Notes whether the API of `source` seems down.
+    pub(super) fn observe(&mut self, source: Source, is_down: bool) {
+        let Some(streak) = self.routes.get_mut(&source.shape) else { return };
+        let was_down = std::mem::replace(&mut streak.is_down, is_down);
+        if was_down && !is_down {
+            self.update(source, Streak::restart_trials);
         }
-        let key = self.key(source);
-        for streak in self.overall.iter_mut().chain(self.routes.get_mut(&key)) {
-            streak.begin_trial(source);
-        }
-        true
     }
 
-    fn key(&self, source: Source) -> u64 {
-        (self.route_limits.route)(source)
+    /// When `source` gets its next trial, if its requests are held back until then.
+    pub(super) fn next_trial(&self, source: Source) -> Option<Instant> {
+        let latest = self.of(source).filter_map(|streak| streak.next_trial(source)).max();
+        latest.filter(|at| Instant::now() < *at)
+    }
+
+    /// Counts a request as a trial, if one is due.
+    pub(super) fn begin_trial(&mut self, source: Source) {
+        if self.next_trial(source).is_none() {
+            self.update(source, |streak| streak.begin_trial(source));
+        }
+    }
+
+    fn keys(&self, source: Source) -> impl Iterator<Item = u64> + use<> {
+        let route = (self.route_limits.route)(source);
+        std::iter::once(route).chain((source.shape != route).then_some(source.shape))
     }
 
     fn of(&self, source: Source) -> impl Iterator<Item = &Streak> {
-        self.overall.iter().chain(self.routes.get(&self.key(source)))
+        self.overall.iter().chain(self.keys(source).filter_map(|key| self.routes.get(&key)))
+    }
+
+    fn update(&mut self, source: Source, change: impl Fn(&mut Streak)) {
+        self.overall.iter_mut().for_each(&change);
+        for key in self.keys(source) {
+            self.routes.get_mut(&key).into_iter().for_each(&change);
+        }
     }
 
     /// Paths that fail once each, however many, do not displace a route that keeps failing.
@@ -136,9 +193,15 @@ struct Streak {
     /// Failures by caller, most first.
     callers: Vec<(u64, u64)>,
     routes: Vec<u64>,
+    widest: Failure,
+    /// What the latest probe or health check has shown.
+    is_down: bool,
+    /// Its trials become rarer from this time on.
     tripped_at: Option<Instant>,
-    /// The next trial of each [`Group`], once the streak has tripped.
-    trials: Option<[Instant; 3]>,
+    /// When a [`Group`] that has had no trial gets one.
+    first_trial_at: Instant,
+    /// The latest trial of each [`Group`].
+    trials: [Option<Instant>; 3],
 }
 
 impl Streak {
@@ -151,13 +214,16 @@ impl Streak {
             failures: 0,
             callers: Vec::new(),
             routes: Vec::new(),
+            widest: Failure::Rejection,
+            is_down: false,
             tripped_at: None,
-            trials: None,
+            first_trial_at: now + DOWN_FIRST_TRIAL,
+            trials: [None; 3],
         }
     }
 
     /// Counts a failure, and returns whether it has tripped the streak.
-    fn add(&mut self, source: Source, may_trip: bool) -> bool {
+    fn add(&mut self, source: Source, failure: Failure, may_trip: bool) -> bool {
         let caller = source.caller;
         let route = (self.limits.route)(source);
         if self.is_stale() {
@@ -165,6 +231,7 @@ impl Streak {
         }
         let now = Instant::now();
         (self.failures, self.active_at) = (self.failures + 1, now);
+        self.widest = self.widest.max(failure);
         if let Some((_, failures)) = self.callers.iter_mut().find(|it| it.0 == caller) {
             *failures += 1;
             self.callers.sort_by_key(|it| std::cmp::Reverse(it.1));
@@ -176,45 +243,69 @@ impl Streak {
             self.routes.push(route);
         }
         let trips = may_trip
-            && self.trials.is_none()
+            && self.tripped_at.is_none()
             && self.failures >= self.limits.failures
             && now >= self.started_at + self.limits.duration;
         if trips {
             self.tripped_at = Some(now);
-            self.trials = Some([now + self.trial_interval(now); 3]);
+            self.first_trial_at = now + self.backoff(now);
         }
         trips
     }
 
-    fn holds_back(&self, source: Source) -> bool {
-        let trial = self.trials.and_then(|trials| Some(trials[self.group(source)? as usize]));
-        trial.is_some_and(|at| Instant::now() < at)
+    /// Keeps only what is known about an outage, and the times of its trials.
+    fn forget_counts(&mut self) {
+        let Self { widest, is_down, first_trial_at, trials, .. } = *self;
+        *self = Self { widest, is_down, first_trial_at, trials, ..Self::new(self.limits) };
+    }
+
+    /// Makes a trial due, unless its group has just had one. A probe may pass and fail by turns.
+    fn restart_trials(&mut self) {
+        let now = Instant::now();
+        self.tripped_at = self.tripped_at.and(Some(now));
+        self.first_trial_at = self.first_trial_at.min(now);
+    }
+
+    fn next_trial(&self, source: Source) -> Option<Instant> {
+        let group = self.group(source)?;
+        let Some(latest) = self.trials[group as usize] else { return Some(self.first_trial_at) };
+        let is_rarer = matches!(group, Group::WorstCaller)
+            && !self.is_down
+            && self.is_widespread()
+            && Some(latest) >= self.tripped_at;
+        let intervals = if is_rarer { WORST_CALLER_INTERVALS } else { 1 };
+        Some(latest + self.trial_interval(latest) * intervals)
     }
 
     fn begin_trial(&mut self, source: Source) {
-        let group = self.group(source);
-        let now = Instant::now();
-        let intervals = match group {
-            Some(Group::WorstCaller) if self.is_widespread() => WORST_CALLER_INTERVALS,
-            _ => 1,
-        };
-        let next_at = now + self.trial_interval(now) * intervals;
-        if let (Some(group), Some(trials)) = (group, &mut self.trials) {
-            trials[group as usize] = next_at;
-            self.active_at = now;
+        if let Some(group) = self.group(source) {
+            self.active_at = Instant::now();
+            self.trials[group as usize] = Some(self.active_at);
         }
     }
 
-    /// Returns `None` if the streak says nothing about requests from `source`.
+    /// Returns `None` if the streak does not hold back requests from `source`.
     fn group(&self, source: Source) -> Option<Group> {
-        if self.is_stale() || !self.routes.contains(&(self.limits.route)(source)) {
+        if self.is_stale() || !(self.is_down || self.tripped_at.is_some()) {
             return None;
         }
-        match self.callers.iter().position(|it| it.0 == source.caller) {
-            Some(0) => Some(Group::WorstCaller),
-            _ if !self.is_widespread() => None,
-            Some(_) => Some(Group::FailedCallers),
-            None => Some(Group::OtherCallers),
+        let group = match self.callers.iter().position(|it| it.0 == source.caller) {
+            Some(0) => Group::WorstCaller,
+            Some(_) => Group::FailedCallers,
+            None => Group::OtherCallers,
+        };
+        let has_failed = || self.routes.contains(&(self.limits.route)(source));
+        (self.is_down || (has_failed() && self.extends_to(group))).then_some(group)
+    }
+
+    fn extends_to(&self, group: Group) -> bool {
+        match group {
+            Group::WorstCaller => true,
+            // A few clients that exceed their own rate limits show nothing about the others.
+            Group::OtherCallers if self.widest == Failure::Rejection => {
+                self.callers.len() as u64 >= self.limits.failures
+            }
+            Group::FailedCallers | Group::OtherCallers => self.is_widespread(),
         }
     }
 
@@ -223,8 +314,14 @@ impl Streak {
         2 * (self.failures - worst) >= self.limits.failures
     }
 
-    fn trial_interval(&self, now: Instant) -> Duration {
-        (self.limits.trial_interval)(self.tripped_at.map_or(Duration::ZERO, |at| now - at))
+    /// The time from a trial at `at` to the next one.
+    fn trial_interval(&self, at: Instant) -> Duration {
+        if self.is_down { DOWN_TRIAL_INTERVAL } else { self.backoff(at) }
+    }
+
+    fn backoff(&self, at: Instant) -> Duration {
+        let age = self.tripped_at.map(|tripped_at| at.saturating_duration_since(tripped_at));
+        (self.limits.trial_interval)(age.unwrap_or_default())
     }
 
     fn is_stale(&self) -> bool {

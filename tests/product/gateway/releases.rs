@@ -1,4 +1,4 @@
-//! Responses that look like refusals although the handler has run: a late error, a 429 and a redirect.
+//! Responses that look like refusals although the handler has run: late errors, 429 and redirects.
 
 use std::net::SocketAddr;
 use std::time::Duration;

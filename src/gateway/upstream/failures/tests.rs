@@ -17,12 +17,23 @@ fn caller(service: &Upstream, caller: usize) -> Upstream {
     service.clone().with_source(Source::new(caller, "pay"), Protection::Keyed)
 }
 
+impl Upstream {
+    fn admits_new_key(&self) -> bool {
+        !self.clone().note_new_key() || self.admit_as_trial(false).is_ok()
+    }
+}
+
 /// Simulates a new key, given each replica's status. Returns `None` if it is refused.
 async fn pay(upstream: &Upstream, statuses: &[u16]) -> Option<u16> {
     advance(TICK).await;
-    let replica = upstream.admits_new_key().then(|| upstream.ranked().remove(0))?;
+    let upstream = &mut upstream.clone();
+    if upstream.note_new_key() {
+        upstream.admit(None).await.ok()?;
+    }
+    let replica = upstream.ranked().remove(0);
     let (_request, status) = (replica.health.begin(), statuses[replica.index]);
-    Report { upstream, replica: Some(replica) }.responded(status, Effect::Store);
+    let effect = if status == 429 { Effect::Unknown } else { Effect::Store };
+    Report { upstream, replica: Some(replica) }.responded(status, effect);
     Some(status)
 }
 
@@ -31,7 +42,7 @@ async fn traffic(callers: impl Fn(usize) -> Upstream, statuses: &[u16]) -> (usiz
     let (mut failed, mut refused) = (0, 0);
     for number in 0..120 {
         let status = pay(&callers(number), statuses).await;
-        failed += usize::from(status >= Some(500));
+        failed += usize::from(status >= Some(429));
         refused += usize::from(status.is_none());
     }
     (failed, refused)
@@ -100,33 +111,108 @@ async fn trials_become_rarer_as_an_outage_lasts() {
     assert!((1..=3).contains(&failed_by_minute[11]), "{failed_by_minute:?}");
 }
 
-/// Whether a new key is refused because of its route's earlier failure. No probe is answered.
-async fn is_refused_as_suspect(upstream: &Upstream) -> bool {
-    let mut upstream = upstream.clone();
-    upstream.admit(true);
-    upstream.is_suspect && upstream.refuses_suspect(Default::default()).await
+fn set_checks(service: &Upstream, has_passed: bool) {
+    let health = &service.replicas[0].health;
+    health.note_check(Instant::now(), has_passed);
+    health.checked(has_passed, &"status");
+}
+
+/// Sends eight keys a second, and returns the second in which each admitted one was sent.
+async fn seconds_of_sent_keys(callers: impl Fn(usize) -> Upstream, seconds: usize) -> Vec<usize> {
+    let mut sent = Vec::new();
+    for number in 0..8 * seconds {
+        if pay(&callers(number), &[500]).await.is_some() {
+            sent.push(number / 8);
+        }
+    }
+    sent
 }
 
 #[tokio::test(start_paused = true)]
-async fn failing_checks_leave_one_trial_a_minute_after_a_blocked_key() {
-    let upstream = caller(&service(1), 0);
-    let health = &upstream.replicas[0].health;
-    health.note_check(tokio::time::Instant::now(), false);
-    health.checked(false, &"status 500");
-    assert!(!is_refused_as_suspect(&upstream).await);
-
-    upstream.note_blocked(Some(500));
-    for _ in 0..2 {
-        advance(Duration::from_secs(59)).await;
-        assert!(is_refused_as_suspect(&upstream).await);
-        advance(Duration::from_secs(1)).await;
-        assert!(!is_refused_as_suspect(&upstream).await);
+async fn api_that_is_down_gets_a_trial_after_a_second_and_then_every_fifteen() {
+    let cases: [fn(&Upstream, usize) -> Upstream; 3] = [
+        |service, _| caller(service, 0),
+        caller,
+        |service, number| unlisted(service, &format!("/orders/{number}/pay")),
+    ];
+    for case in cases {
+        let service = service(1);
+        set_checks(&service, false);
+        let sent = seconds_of_sent_keys(|number| case(&service, number), 50).await;
+        assert_eq!(sent, [0, 1, 16, 31, 46]);
+        assert_eq!(case(&service, 1000).admit(None).await, Err(SECOND));
     }
+}
 
-    // A success shows that these checks say nothing about the route.
-    upstream.succeeded(&upstream.replicas[0]);
-    upstream.note_blocked(Some(500));
-    assert!(!is_refused_as_suspect(&upstream).await);
+#[tokio::test(start_paused = true)]
+async fn checks_that_failed_before_a_success_are_not_believed() {
+    let upstream = caller(&service(1), 0);
+    set_checks(&upstream, false);
+    for status in [201, 500, 500, 201] {
+        assert_eq!(pay(&upstream, &[status]).await, Some(status));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tripped_route_gets_a_trial_as_soon_as_its_api_is_up() {
+    let service = service(1);
+    let callers = |number| caller(&service, number);
+    seconds_of_sent_keys(callers, 20).await;
+    set_checks(&service, false);
+    assert_eq!(seconds_of_sent_keys(|number| callers(1000 + number), 2).await, [0; 0]);
+
+    set_checks(&service, true);
+    assert_eq!(callers(2000).admit(None).await, Ok(()));
+    assert_eq!(callers(2001).admit(None).await, Err(SECOND), "that trial is still running");
+}
+
+#[tokio::test(start_paused = true)]
+async fn flapping_probe_gets_one_trial_a_second() {
+    let upstream = caller(&service(1), 0);
+    seconds_of_sent_keys(|_| upstream.clone(), 2).await;
+    let mut trials = 0;
+    for _ in 0..80 {
+        advance(TICK).await;
+        for is_down in [true, false] {
+            trials += usize::from(upstream.admit_as_trial(is_down).is_ok());
+        }
+    }
+    assert_eq!(trials, 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn success_that_was_sent_before_a_503_does_not_end_the_probing() {
+    let service = service(1);
+    let mut earlier = caller(&service, 0);
+    assert!(!earlier.note_new_key());
+    pay(&caller(&service, 1), &[503]).await;
+    earlier.succeeded(&service.replicas[0]);
+    assert_eq!(earlier.admit_as_trial(true), Err(SECOND));
+
+    pay(&caller(&service, 2), &[201]).await;
+    assert!(!earlier.note_new_key());
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_names_the_time_until_the_next_trial() {
+    let mut upstream = caller(&service(1), 0);
+    seconds_of_sent_keys(|_| upstream.clone(), 20).await;
+    let wait = upstream.admit(None).await.unwrap_err();
+    assert!(wait > 2 * SECOND, "{wait:?}");
+    advance(wait - TICK).await;
+    assert_eq!(upstream.admit(None).await, Err(TICK));
+    advance(TICK).await;
+    assert_eq!(upstream.admit(None).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocked_4xx_refuses_its_caller_and_others_only_if_many_get_it() {
+    for (callers, is_other_admitted) in [(1, true), (3, true), (1000, false)] {
+        let service = service(2);
+        let (blocked, _) = traffic(|number| caller(&service, number % callers), &[429; 2]).await;
+        assert!((9..20).contains(&blocked), "{callers}: {blocked}");
+        assert_eq!(caller(&service, 1000).admits_new_key(), is_other_admitted, "{callers}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -190,7 +276,7 @@ async fn failures_that_use_up_no_key_refuse_nothing() {
     assert_eq!(traffic(|_| resumable.clone(), &[503]).await, (120, 0));
     for _ in 0..20 {
         advance(TICK).await;
-        keyed.failed(&keyed.replicas[0], Effect::Release);
+        keyed.failed(&keyed.replicas[0], Failure::Unavailable, Effect::Release);
         assert!(keyed.admits_new_key());
     }
 }
@@ -247,7 +333,7 @@ async fn flood_of_failing_paths_does_not_displace_a_failing_route() {
     let payment = caller(&service, 0);
     while pay(&payment, &[503]).await.is_some() {}
     for number in 0..1000 {
-        unlisted(&service, &format!("/{number}")).failed(&service.replicas[0], Effect::Store);
+        unlisted(&service, &format!("/{number}")).lost_key(Failure::Error);
     }
     unlisted(&service, "/carts").succeeded(&service.replicas[0]);
     assert!(!payment.admits_new_key());
