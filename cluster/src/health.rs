@@ -108,6 +108,14 @@ impl Health {
         self.reports().get(&node).filter(|report| report.was_received())?.fault.clone()
     }
 
+    /// Whether that fault is only that `node` turns its clients away.
+    pub(crate) fn refuses_clients(&self, node: NodeId) -> bool {
+        if node == self.router.own() {
+            return self.monitor.report(&self.router).refuses_clients();
+        }
+        self.reports().get(&node).is_some_and(Report::refuses_clients)
+    }
+
     /// The processes that any node rejects.
     pub(crate) fn duplicates(&self) -> Vec<Duplicate> {
         let reports = self.reports();

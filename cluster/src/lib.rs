@@ -41,7 +41,9 @@ pub use backup::objects::download_with_progress;
 pub use capacity::{DefaultQuotas, Pressure, StorageReport, StorageUse, TenantUse};
 pub use client::capacity::{set_default_quotas, storage_reports};
 pub use client::ephemeral::{ephemeral_storage, report_ephemeral_storage};
-pub use client::faults::{duplicates, has_former_leader, node_fault, unverified_copies};
+pub use client::faults::{
+    duplicates, has_former_leader, node_fault, refuses_clients, report_refusal, unverified_copies,
+};
 pub use client::queue_use::{QueueUse, queue_reader};
 pub use client::remote::Remote;
 pub use client::reports::received_reports;

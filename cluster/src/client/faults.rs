@@ -1,5 +1,7 @@
 //! What the nodes' health reports say about each node. These functions read only memory.
 
+use tokio::sync::watch;
+
 use super::Client;
 use crate::transport::{Duplicate, UnverifiedCopy};
 use crate::types::{NodeId, ShardId};
@@ -7,6 +9,17 @@ use crate::types::{NodeId, ShardId};
 /// Why `node` cannot be relied on, and the next step. The phrase follows the words "node N".
 pub fn node_fault(client: &Client, node: NodeId) -> Option<String> {
     client.health().fault(node)
+}
+
+/// Makes the node behind `client` unready, and tells its peers, whenever `cause` says why its
+/// process turns clients away. The cause follows the word "because".
+pub fn report_refusal(client: &Client, cause: watch::Receiver<Option<String>>) {
+    client.health().monitor.follow_refusal(cause);
+}
+
+/// Whether the [`node_fault`] of `node` comes from [`report_refusal`].
+pub fn refuses_clients(client: &Client, node: NodeId) -> bool {
+    client.health().refuses_clients(node)
 }
 
 /// The node IDs that two running processes use.

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use tokio::sync::watch;
+
 use super::ephemeral::EphemeralStorage;
 use super::pauses::{Pauses, TICK};
-use super::report::{ReplicaReport, Report};
+use super::report::{REFUSES_CLIENTS, ReplicaReport, Report};
 use super::tracker::{LAG_MAX, STALL_TIMEOUT, Stall, Tracker};
 use crate::clock;
 use crate::router::Router;
@@ -41,6 +43,8 @@ struct State {
     shutting_down: bool,
     pauses: Pauses,
     ephemeral_storage: Option<EphemeralStorage>,
+    /// Why the process turns its clients away, while it does.
+    refusal: Option<watch::Receiver<Option<String>>>,
 }
 
 impl Monitor {
@@ -110,6 +114,10 @@ impl Monitor {
         self.state().ephemeral_storage = Some(storage);
     }
 
+    pub(crate) fn follow_refusal(&self, cause: watch::Receiver<Option<String>>) {
+        self.state().refusal = Some(cause);
+    }
+
     pub(crate) fn announce_shutdown(&self) {
         self.state().shutting_down = true;
     }
@@ -122,7 +130,7 @@ impl Monitor {
     /// Why the node as a whole is not ready.
     pub(super) fn node_unready(&self, router: &Router) -> Option<String> {
         let fault = self.storage_fault(STALL_TIMEOUT, LAG_MAX);
-        let fault = fault.or_else(|| self.address_fault(router))?;
+        let fault = fault.or_else(|| self.address_fault(router)).or_else(|| self.refusal())?;
         Some(format!("node {} {fault}", self.node))
     }
 
@@ -183,6 +191,7 @@ impl Monitor {
         } else {
             self.storage_fault(RELIABLE_WITHIN, STALL_TIMEOUT)
                 .or_else(|| Some(format!("cannot lead shards: {}", router.unfitness()?)))
+                .or_else(|| self.refusal())
         };
         let is_slow = self.state().pauses.is_slow(clock::now());
         let connected = router.transport().connected();
@@ -199,6 +208,11 @@ impl Monitor {
             duplicates,
             unverified_copies,
         }
+    }
+
+    fn refusal(&self) -> Option<String> {
+        let cause = self.state().refusal.as_ref()?.borrow().clone()?;
+        Some(format!("{REFUSES_CLIENTS}, because {cause}"))
     }
 
     fn stall(&self, id: ShardId, contact_within: Duration) -> Option<Stall> {

@@ -17,10 +17,14 @@ pub(super) const TIMEOUT: Duration = Duration::from_millis(1500);
 /// A request names the newest format that its sender reads, which the previous release asks for.
 const REQUEST: &[u8] = &[codec::HEALTH_ENVELOPE];
 
+/// Starts the fault of a node whose replicas work, but which turns its clients away. Peers
+/// recognize that fault by these words, so they must not change between releases.
+pub(super) const REFUSES_CLIENTS: &str = "serves no clients";
+
 /// A node's view of itself. Faults are phrases that follow the words "node N".
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
-    /// Why none of its replicas can be relied on.
+    /// Why the node as a whole cannot be relied on.
     pub(super) fault: Option<String>,
     /// The nodes that it can send requests to.
     pub(super) connected: Vec<NodeId>,
@@ -132,6 +136,11 @@ impl Report {
     /// Whether the node sent this report, which then lists at least its metadata replica.
     pub(super) fn was_received(&self) -> bool {
         !self.replicas.is_empty()
+    }
+
+    /// Whether the node turns its clients away, and has no other fault.
+    pub(super) fn refuses_clients(&self) -> bool {
+        self.fault.as_ref().is_some_and(|fault| fault.starts_with(REFUSES_CLIENTS))
     }
 
     pub(super) fn replica(&self, shard: ShardId) -> Option<&ReplicaReport> {

@@ -2,6 +2,9 @@
 //!
 //! The check fails closed: a voter counts only if it has just reported that it is healthy and has
 //! applied everything that was applied anywhere when the check began.
+//!
+//! A node that turns its clients away still votes, but does not count as healthy. Otherwise, a
+//! rolling restart could spread its fault to the last node that serves.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +55,7 @@ impl Group<'_> {
     fn shortfall(&self, voters: &[NodeId], stopped: NodeId) -> Option<String> {
         let (mut healthy, mut faults) = (Vec::new(), Vec::new());
         for &voter in voters.iter().filter(|voter| **voter != stopped) {
-            match self.check(voter) {
+            match self.check(voter, stopped) {
                 Ok(()) => healthy.push(voter),
                 Err(fault) => faults.push(format!("; node {voter} {fault}")),
             }
@@ -70,9 +73,13 @@ impl Group<'_> {
         (!healthy.iter().any(can_lead)).then(|| partitioned.to_owned())
     }
 
-    fn check(&self, voter: NodeId) -> Result<(), &str> {
+    fn check(&self, voter: NodeId, stopped: NodeId) -> Result<(), &str> {
         let report = self.reports.get(&voter).ok_or("is not a known member")?;
-        report.fault.as_deref().map_or(Ok(()), Err)?;
+        // Stopping a node that serves nobody costs only its vote, and a restart may be its repair.
+        let only_votes_matter = self.reports.get(&stopped).is_some_and(Report::refuses_clients);
+        if !(only_votes_matter && report.refuses_clients()) {
+            report.fault.as_deref().map_or(Ok(()), Err)?;
+        }
         let replica = report.replica(self.id).ok_or("has not started its replica")?;
         replica.fault.as_deref().map_or(Ok(()), Err)?;
         if replica.applied < self.target { Err("is behind the leader") } else { Ok(()) }

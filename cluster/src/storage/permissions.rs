@@ -9,7 +9,8 @@ use std::path::Path;
 const SHARED: u32 = 0o077;
 
 /// What a node writes in its data directory. Anything else there belongs to the operator.
-const ENTRIES: [&str; 6] = ["node", "clock", "peers", "wal", "records", "deployed-policy.toml"];
+const ENTRIES: [&str; 7] =
+    ["node", "clock", "peers", "wal", "records", "deployed-policy.toml", "refused-policy.toml"];
 
 /// Makes a node's files private, including those written by earlier releases or copied from
 /// another machine. A failure is not fatal: the files may belong to another user.
