@@ -382,6 +382,14 @@ groups:
           summary: "{{ $labels.instance }} cannot read part of the policy"
           runbook_url: docs/operations/runbook.md#oncegatepolicydegraded
 
+      - alert: OncegatePolicyFileNotApplied
+        expr: oncegate_policy_file_unapplied == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} could not apply its edited policy file"
+          runbook_url: docs/operations/runbook.md#oncegatepolicyfilenotapplied
+
       - alert: OncegatePolicyMismatch
         expr: rate(oncegate_problems_total{code="config-mismatch"}[2m]) > 0
         for: 5m

@@ -461,6 +461,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: oncegate_policy_file_unapplied{job="j",instance="a"}
+        values: 0x5 1x2 0x5 1x120
+    alert_rule_test:
+      - { alertname: OncegatePolicyFileNotApplied, eval_time: 8m, exp_alerts: [] }
+      - alertname: OncegatePolicyFileNotApplied
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, instance: a }
+            exp_annotations:
+              summary: a could not apply its edited policy file
+              runbook_url: docs/operations/runbook.md#oncegatepolicyfilenotapplied
+
+  - interval: 1m
+    input_series:
       - series: oncegate_problems_total{code="config-mismatch",job="j",instance="a"}
         values: 0x10 60+60x120
     alert_rule_test:

@@ -2,6 +2,7 @@
 
 mod backup_key;
 mod edit;
+mod file_history;
 mod generated;
 mod operator_files;
 mod options;
@@ -99,7 +100,7 @@ struct Setup {
 enum Edits {
     /// A node with flags starts only once the edit is active.
     BeforeServing(Deployment),
-    /// A node with `--config` starts, and turns clients away until then.
+    /// A node with `--config` starts, and may turn clients away until then.
     WhileReplicating(PolicyFile),
     Never,
 }

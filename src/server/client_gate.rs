@@ -1,9 +1,10 @@
-//! Turns a node's clients away while the active policy may not be the one that its operator wants.
+//! Turns a node's clients away while the active policy lacks an edit of its policy file.
 //!
 //! The node keeps replicating, and its admin API stays available, so that the operator can fix the
 //! policy even if the cluster has no other node.
 
 use axum::response::IntoResponse;
+use cluster::Client;
 use futures_util::FutureExt;
 use tokio::sync::watch;
 
@@ -13,21 +14,21 @@ use crate::net::listener::Routes;
 use crate::problem::Problem;
 use crate::service::backend::Store;
 
-/// Holds the reason why the process serves no clients. The default is open for good, and costs a
-/// request nothing.
+/// Holds the cause for which the process serves no clients, as a phrase that follows "because". The
+/// default is open for good, and costs a request nothing.
 #[derive(Clone, Default)]
 pub(crate) struct ClientGate(Option<watch::Sender<Option<String>>>);
 
 impl ClientGate {
-    pub(crate) fn closed(reason: &str) -> Self {
-        Self(Some(watch::Sender::new(Some(reason.to_owned()))))
+    pub(crate) fn closed(cause: &str) -> Self {
+        Self(Some(watch::Sender::new(Some(cause.to_owned()))))
     }
 
-    /// Gives a closed gate another reason, and logs it if it is new.
-    pub(crate) fn close(&self, reason: String) {
-        if self.reason().as_ref() != Some(&reason) {
-            tracing::error!("{reason}");
-            self.set(Some(reason));
+    /// Closes a gate that was created closed, and logs the cause if it is new.
+    pub(crate) fn close(&self, cause: String) {
+        if self.cause().as_ref() != Some(&cause) {
+            tracing::error!("{}", reason(&cause));
+            self.set(Some(cause));
         }
     }
 
@@ -35,18 +36,29 @@ impl ClientGate {
         self.set(None);
     }
 
-    fn set(&self, reason: Option<String>) {
+    fn set(&self, cause: Option<String>) {
         if let Some(state) = &self.0 {
-            state.send_replace(reason);
+            state.send_replace(cause);
         }
     }
 
-    pub(super) fn reason(&self) -> Option<String> {
+    fn cause(&self) -> Option<String> {
         self.0.as_ref()?.borrow().clone()
     }
 
-    pub(super) fn is_open(&self) -> bool {
-        self.reason().is_none()
+    pub(super) fn reason(&self) -> Option<String> {
+        self.cause().as_deref().map(reason)
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.cause().is_none()
+    }
+
+    /// Makes the gate part of the node's readiness, and of the health report that its peers read.
+    pub(super) fn report_to(&self, client: &Client) {
+        if let Some(state) = &self.0 {
+            cluster::report_refusal(client, state.subscribe());
+        }
     }
 
     pub(crate) async fn opened(&self) {
@@ -83,4 +95,8 @@ impl ClientGate {
             std::future::ready(refusal).boxed()
         })
     }
+}
+
+fn reason(cause: &str) -> String {
+    format!("this node serves no clients, because {cause}")
 }

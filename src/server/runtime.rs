@@ -158,6 +158,7 @@ impl StartingNode {
             let clock = Arc::new(SystemClock);
             match Node::start(plan.config, plan.peers, clock).await {
                 Ok(node) => {
+                    shared.client_gate.report_to(node.client());
                     let (router, version, policy) = reloading_api(node.client().clone(), &shared);
                     // `StartingNode::wait` receives this.
                     let _ = started_sender.send(Ok((node.client().clone(), version)));

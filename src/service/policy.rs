@@ -18,6 +18,7 @@ mod plan;
 mod progress;
 mod reload;
 mod restore;
+pub(crate) mod restriction;
 pub(crate) mod retry;
 mod revival;
 mod sets;
@@ -40,5 +41,5 @@ pub(crate) use reload::{PolicyApplied, ReloadableRouter, watch_policy};
 pub(crate) use restore::{
     AUTHOR as RESTORE_AUTHOR, PolicyCheck, PolicyChoice, Regions, RestoreError, RestorePolicy,
 };
-pub(crate) use revival::is_earlier_version;
+pub(crate) use revival::{is_earlier_version, newest_earlier_version};
 pub(crate) use sets::reshard;

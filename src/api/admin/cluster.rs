@@ -10,7 +10,7 @@ use cluster::meta::{MemberState, Zones};
 use cluster::{
     Addresses, Client, ClusterTime, MemberStatus, NetworkStatus, NodeId, NodeStatus, ShardId,
     ShardStatus, SubmitError, TransferError, duplicates, ephemeral_storage, has_former_leader,
-    node_fault, unverified_copies,
+    node_fault, refuses_clients, unverified_copies,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -91,7 +91,8 @@ pub(crate) struct NodeView<'a> {
     pub(crate) addr: String,
     pub(crate) connected: bool,
     pub(crate) fit: bool,
-    /// Why it is not fit, and the next step. The phrase follows the words "node N".
+    /// Why it is not fit or serves no clients, and the next step. The phrase follows the words
+    /// "node N".
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) fault: Option<String>,
     /// The further processes that run with its ID and a copy of its data directory.
@@ -241,7 +242,7 @@ fn without_former_leaders(backend: &Store) -> NodeStatus {
 fn add_reports(client: &Client, node: &mut NodeView<'_>) {
     let id = NodeId(node.id);
     node.ephemeral_storage = ephemeral_storage(client, id).map(|it| it.name().to_owned());
-    node.fault = node_fault(client, id).filter(|_| !node.fit);
+    node.fault = node_fault(client, id).filter(|_| !node.fit || refuses_clients(client, id));
     node.duplicates = duplicates(client)
         .into_iter()
         .filter(|it| it.node == id)

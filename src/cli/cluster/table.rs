@@ -42,7 +42,8 @@ pub(super) fn table(status: &ClusterView<'_>) -> String {
 
 fn fault_notices(node: &NodeView<'_>) -> String {
     let id = node.id;
-    let fault = node.fault.iter().map(|it| format!("NOT ELIGIBLE: node {id} {}\n", printable(it)));
+    let label = if node.fit { "NOT SERVING" } else { "NOT ELIGIBLE" };
+    let fault = node.fault.iter().map(|it| format!("{label}: node {id} {}\n", printable(it)));
     let duplicates = node.duplicates.iter().map(|it| {
         format!(
             "DUPLICATE NODE: node {id} runs at {}, and a second process at {} is rejected. One of \
@@ -84,6 +85,7 @@ fn node_line(status: &ClusterView<'_>, node: &NodeView<'_>) -> String {
     let trouble = super::network::node_trouble(&status.network, id);
     let shortage = status.storage.as_ref().and_then(|it| super::storage::node_trouble(it, id));
     let mut state = String::from(match (node.connected, node.fit) {
+        (true, true) if node.fault.is_some() => "serves no clients",
         (true, true) => trouble.or(shortage).unwrap_or("healthy"),
         (true, false) => "not eligible to lead",
         (false, _) => trouble.unwrap_or("unreachable"),

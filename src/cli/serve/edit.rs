@@ -85,7 +85,7 @@ impl<'a> Edit<'a> {
         let heading = edits::heading(*version, author);
         let is_current = self.wanted.lines().next() == Some(heading.as_str());
         let base = if is_current { text.as_str() } else { self.previous };
-        let undone = edits::undone(base, text, self.wanted);
+        let undone = edits::undone(base, text, self.wanted, author == AUTHOR);
         if !undone.is_empty() {
             return Ok(Some(format!(
                 "{author:?} has applied version {version} since, and it would undo changes to {}",

@@ -1,206 +1,260 @@
 //! Applies the edited policy file of a node with `--config`.
 //!
 //! Suppose that an operator removes an API key from the file, and restarts the node. The node must
-//! not accept that key again, so it serves no clients until the edit is active. Unlike a node with
-//! flags, it does not exit if the edit is refused, because its peers may need it for a majority.
+//! not accept that key again. But if it refused clients after every edit that it cannot apply, one
+//! mistake in a shared file would stop the whole cluster. So it keeps clients out only while the
+//! cluster lacks a restriction of the edit, and otherwise serves the active policy and alerts.
 //!
-//! Each host has its own file, and most of them are outdated, since `policy apply` changes none.
-//! A file that the cluster has had as a policy is therefore no edit.
+//! Unlike a node with flags, it never exits after a refusal, because its peers may need it for a
+//! majority.
 
+use std::convert::Infallible;
 use std::fs;
+use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use cluster::SubmitError;
-use cluster::meta::{Meta, PolicyDocument};
+use cluster::meta::Meta;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::edit::{DEPLOYED, Edit, TIMEOUT};
-use crate::cli::{data_dir, read_text};
+use super::edit::{Edit, TIMEOUT};
+use super::file_history::{FileHistory, FileState};
+use crate::cli::read_text;
 use crate::server::client_gate::ClientGate;
 use crate::server::runtime::{PolicyVersion, ProcessContext};
 use crate::service::backend::{Store, latest_metadata};
-use crate::service::policy::{ApplyError, difference, edits, is_earlier_version};
+use crate::service::policy::ApplyError;
+use crate::telemetry::metrics::process::POLICY_FILE_UNAPPLIED;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 const FILE_POLL: Duration = Duration::from_secs(1);
 
-/// How long the node waits for a majority before it says why it serves no clients.
+/// How long the node waits for a majority before it says that it has none.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
-const APPLYING: &str = "this node serves no clients until it has applied its edited policy file";
+/// The longest delay of a start by an edit without a restriction. It allows for an election, so
+/// that a new route is normally protected from the first request on.
+const STARTUP_DELAY_MAX: Duration = Duration::from_secs(10);
+
+const APPLYING: &str = "it has yet to apply its edited policy file";
+
+const REMEDY: &str = "Make your edit in the output of `oncegate policy show` and restart the node, \
+                      or activate the file with `oncegate policy apply`";
 
 /// The policy file at one start of a node.
 pub(super) struct PolicyFile {
     path: PathBuf,
     text: String,
-    /// Where the node keeps its copy.
-    copy: PathBuf,
-    /// That copy, if the file has been edited since.
-    previous: Option<String>,
+    history: FileHistory,
+}
+
+/// The running node that applies the file.
+struct Node {
+    backend: Store,
+    context: ProcessContext,
+    listeners: Vec<PolicyVersion>,
 }
 
 /// The active version and the file's time. The two are compared again when either changes.
 #[derive(PartialEq)]
-struct State {
+struct Revision {
     version: u64,
     modified: Option<SystemTime>,
 }
 
 impl PolicyFile {
     pub(super) fn new(path: &Path, text: &str, data_dir: &Path) -> Self {
-        let copy = data_dir.join(DEPLOYED);
-        let previous = fs::read_to_string(&copy).ok();
-        let previous = previous.filter(|previous| Edit::between(previous, text).is_some());
-        Self { path: path.to_owned(), text: text.to_owned(), copy, previous }
+        let history = FileHistory::load(data_dir, text);
+        Self { path: path.to_owned(), text: text.to_owned(), history }
+    }
+
+    fn is_edited(&self) -> bool {
+        self.text != self.history.latest()
     }
 
     /// The gate with which the node starts.
     pub(super) fn gate(&self) -> ClientGate {
-        match self.previous {
-            Some(_) => ClientGate::closed(APPLYING),
-            None => ClientGate::default(),
-        }
+        if self.is_edited() { ClientGate::closed(APPLYING) } else { ClientGate::default() }
     }
 
-    /// Applies an edit, opens the gate once all `listeners` serve it, and keeps the copy current.
-    /// The node must have opened its directory, because a new one has to be empty.
+    /// Applies an edit, opens the gate once all `listeners` may serve, and keeps the saved copies
+    /// current. The node must have opened its directory, because a new one has to be empty.
     pub(super) async fn follow(
-        self,
+        mut self,
         backend: Store,
         context: ProcessContext,
         listeners: Vec<PolicyVersion>,
     ) {
-        if let Some(previous) = &self.previous {
-            Box::pin(apply(&Edit { previous, wanted: &self.text }, &backend, &context)).await;
+        let node = Node { backend, context, listeners };
+        if self.is_edited() {
+            Box::pin(self.deploy(&node)).await;
+        } else if self.history.has_refusal() {
+            set_unapplied(true);
+            tracing::error!("the policy file was refused at an earlier start. {REMEDY}");
+        } else {
+            self.save_known(self.text.clone()).await;
         }
-        self.save(self.text.clone()).await;
-        if self.previous.is_some() {
-            let active = version(&backend.meta().borrow());
-            for mut listener in listeners {
-                drop(listener.wait_for(|loaded| *loaded >= active).await);
-            }
-            context.client_gate.open();
-        }
-        self.save_known_files(&backend).await;
+        self.save_known_files(&node).await;
     }
 
-    /// Saves each file that the cluster has had as a policy, whether it arrives before or after
-    /// `policy apply`. The next edit starts from that text, and must not seem to undo somebody
-    /// else's change. Nor must the file itself, once the history has dropped its version.
-    async fn save_known_files(&self, backend: &Store) {
-        let mut saved = self.text.clone();
-        let mut examined = self.state(backend).await;
+    /// Returns once the node serves, with the edit or without it.
+    async fn deploy(&mut self, node: &Node) {
+        set_unapplied(true);
+        let refusal = tokio::select! {
+            refusal = self.apply(node) => refusal,
+            never = self.serve_meanwhile(node) => match never {},
+        };
+        match refusal {
+            None => self.save_known(self.text.clone()).await,
+            Some(refusal) => {
+                tracing::error!(
+                    "this node serves the active policy, because its edited policy file was \
+                     refused: {refusal}. {REMEDY}"
+                );
+                self.history.save_refused(self.text.clone()).await;
+            }
+        }
+        node.admit_clients(node.version()).await;
+    }
+
+    /// Returns `None` once the cluster has the edit, or the reason for a refusal that the node can
+    /// serve with. After any other refusal, it tries again under each new policy.
+    async fn apply(&self, node: &Node) -> Option<String> {
+        let gate = &node.context.client_gate;
         loop {
-            if let Ok(None) = timeout(FILE_POLL, next_policy(backend, examined.version)).await {
-                return;
-            }
-            let state = self.state(backend).await;
-            if state == examined {
-                continue;
-            }
-            examined = state;
-
-            let path = self.path.clone();
-            let read = spawn_blocking(move || read_text(&path).ok());
-            let Ok(Some(text)) = read.await else { continue };
-            let edit = Edit { previous: &saved, wanted: &text };
-            if text != saved && is_known(&edit, backend).await.unwrap_or(false) {
-                self.save(text.clone()).await;
-                saved = text;
+            let seen = node.version();
+            let refusal = match self.attempt(node).await {
+                Ok(refusal) => refusal?,
+                Err(error) if error.is_transient() => {
+                    if !gate.is_open() {
+                        gate.close(format!("{APPLYING}: {error}"));
+                    }
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+                Err(error) => error.to_string(),
+            };
+            match self.classify(&self.text, node).await {
+                Ok(FileState::Known) => return None,
+                Ok(FileState::Edited | FileState::Reverted) => return Some(refusal),
+                Ok(FileState::Restricting) => {
+                    gate.close(format!(
+                        "its policy file removes access or turns protection on, and was refused: \
+                         {refusal}. {REMEDY}"
+                    ));
+                    node.next_policy(seen).await;
+                }
+                Err(_) => sleep(RETRY_PAUSE).await,
             }
         }
     }
 
-    async fn state(&self, backend: &Store) -> State {
+    /// Like [`Edit::attempt`], but applies an earlier version only for its restriction.
+    async fn attempt(&self, node: &Node) -> Result<Option<String>, ApplyError> {
+        // The node's own copy may be so old that a file which returns to it looks applied.
+        latest_metadata(&node.backend, Instant::now() + LOOK_TIMEOUT).await?;
+        match self.classify(&self.text, node).await? {
+            FileState::Known => return Ok(None),
+            FileState::Reverted => return Ok(Some("it equals an earlier version".to_owned())),
+            FileState::Edited | FileState::Restricting => {}
+        }
+        let edit = Edit { previous: self.history.deployed(), wanted: &self.text };
+        edit.attempt(&node.backend, &node.context, Instant::now() + TIMEOUT).await
+    }
+
+    /// An edit may have to wait for a majority, a shard or an upgrade. Lets clients in during that
+    /// wait, whenever the policy that the node has lacks no restriction.
+    async fn serve_meanwhile(&self, node: &Node) -> Infallible {
+        sleep(STARTUP_DELAY_MAX).await;
+        let gate = &node.context.client_gate;
+        loop {
+            let seen = node.version();
+            match self.classify(&self.text, node).await {
+                Ok(FileState::Restricting) if gate.is_open() => gate.close(APPLYING.to_owned()),
+                Ok(FileState::Restricting) => {}
+                Ok(_) => node.admit_clients(seen).await,
+                Err(_) => {
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+            }
+            node.next_policy(seen).await;
+        }
+    }
+
+    /// Saves each file that the cluster knows, whether it arrives before or after `policy apply`.
+    /// The next edit starts from that text, and must not seem to undo somebody else's change. Nor
+    /// must the file itself, once the history has dropped its version.
+    async fn save_known_files(&mut self, node: &Node) -> Infallible {
+        let mut examined = None;
+        loop {
+            let revision = self.revision(node).await;
+            let seen = revision.version;
+            if examined.as_ref() != Some(&revision) && self.save_if_known(node).await.is_ok() {
+                examined = Some(revision);
+            }
+            drop(timeout(FILE_POLL, node.next_policy(seen)).await);
+        }
+    }
+
+    async fn save_if_known(&mut self, node: &Node) -> Result<(), SubmitError> {
+        let path = self.path.clone();
+        let Ok(Some(text)) = spawn_blocking(move || read_text(&path).ok()).await else {
+            return Ok(());
+        };
+        let is_saved = text == self.history.deployed() && !self.history.has_refusal();
+        if !is_saved && self.classify(&text, node).await? == FileState::Known {
+            self.save_known(text).await;
+        }
+        Ok(())
+    }
+
+    async fn save_known(&mut self, text: String) {
+        self.history.save_known(text).await;
+        set_unapplied(false);
+    }
+
+    async fn classify(&self, text: &str, node: &Node) -> Result<FileState, SubmitError> {
+        self.history.classify(text, &node.backend, &node.context.folder).await
+    }
+
+    async fn revision(&self, node: &Node) -> Revision {
         let path = self.path.clone();
         let modified = spawn_blocking(move || fs::metadata(path).ok()?.modified().ok()).await;
-        let version = version(&backend.meta().borrow());
-        State { version, modified: modified.ok().flatten() }
-    }
-
-    /// A full disk must not stop the node, so a failure is only reported.
-    async fn save(&self, text: String) {
-        let copy = self.copy.clone();
-        let write = move || data_dir::replace(&copy, &text);
-        if let Ok(Err(error)) = spawn_blocking(write).await {
-            tracing::warn!(%error, "the next start may not notice an edit of the policy file");
-        }
+        Revision { version: node.version(), modified: modified.ok().flatten() }
     }
 }
 
-/// Returns once the node may serve. After a refusal, that needs another policy, such as the same
-/// file after `policy apply`.
-async fn apply(edit: &Edit<'_>, backend: &Store, context: &ProcessContext) {
-    let gate = &context.client_gate;
-    loop {
-        let seen = version(&backend.meta().borrow());
-        let refusal = match attempt(edit, backend, context).await {
-            Ok(None) => return,
-            Ok(Some(refusal)) => refusal,
-            Err(error) if error.is_transient() => {
-                gate.close(format!("{APPLYING}: {error}"));
-                tokio::time::sleep(RETRY_PAUSE).await;
-                continue;
-            }
-            Err(error) => error.to_string(),
-        };
-        // A deployment must be able to return to an earlier release.
-        if is_earlier_version(backend, edit.wanted).await.unwrap_or(false) {
-            return tracing::error!(
-                "the policy file is an earlier version, and the active one stays: {refusal}"
-            );
-        }
-        gate.close(format!(
-            "this node serves no clients, because its edited policy file was refused: {refusal}. \
-             Make your edit in the output of `oncegate policy show` and restart the node, or \
-             activate the file with `oncegate policy apply`"
-        ));
-        if next_policy(backend, seen).await.is_none() {
-            return std::future::pending().await;
+impl Node {
+    fn version(&self) -> u64 {
+        version(&self.backend.meta().borrow())
+    }
+
+    /// Waits for a policy other than version `seen`, which never comes once the node has stopped.
+    async fn next_policy(&self, seen: u64) {
+        let mut metadata = self.backend.meta();
+        let has_stopped = metadata.wait_for(|metadata| version(metadata) != seen).await.is_err();
+        if has_stopped {
+            pending::<()>().await;
         }
     }
-}
 
-/// Like [`Edit::attempt`], but leaves a file alone that the cluster knows.
-async fn attempt(
-    edit: &Edit<'_>,
-    backend: &Store,
-    context: &ProcessContext,
-) -> Result<Option<String>, ApplyError> {
-    // The first look needs no majority, so an outage stops no node whose file is already applied.
-    if is_known(edit, backend).await? {
-        return Ok(None);
+    /// Opens the gate once every listener serves policy `version` or a later one.
+    async fn admit_clients(&self, version: u64) {
+        for mut listener in self.listeners.iter().cloned() {
+            drop(listener.wait_for(|loaded| *loaded >= version).await);
+        }
+        self.context.client_gate.open();
     }
-    latest_metadata(backend, Instant::now() + LOOK_TIMEOUT).await?;
-    if is_known(edit, backend).await? {
-        return Ok(None);
-    }
-    edit.attempt(backend, context, Instant::now() + TIMEOUT).await
-}
-
-/// Whether the file is the active policy or an outdated one, as far as this node knows.
-async fn is_known(edit: &Edit<'_>, backend: &Store) -> Result<bool, SubmitError> {
-    let metadata = backend.meta().borrow().clone();
-    let Some(active) = &metadata.policy else { return Ok(false) };
-    if difference(&active.text, edit.wanted).is_empty() {
-        return Ok(true);
-    }
-    // Removing the key that was added last gives an earlier version too. That is a revocation if
-    // this host had the active policy.
-    let revokes = difference(edit.previous, &active.text).is_empty()
-        && !edits::gained_credentials(edit.wanted, &active.text).is_empty();
-    Ok(!revokes && is_earlier_version(backend, edit.wanted).await?)
 }
 
 fn version(metadata: &Meta) -> u64 {
     metadata.policy.as_ref().map_or(0, |policy| policy.version)
 }
 
-/// Waits for a policy other than version `seen`. Returns `None` once the node has stopped.
-async fn next_policy(backend: &Store, seen: u64) -> Option<PolicyDocument> {
-    let mut metadata = backend.meta();
-    metadata.wait_for(|metadata| version(metadata) != seen).await.ok()?.policy.clone()
+fn set_unapplied(is_unapplied: bool) {
+    metrics::gauge!(POLICY_FILE_UNAPPLIED).set(u8::from(is_unapplied));
 }

@@ -81,7 +81,7 @@ impl Policy {
             && left.path.as_deref().unwrap_or(one) == right.path.as_deref().unwrap_or(other)
     }
 
-    pub(super) fn of_listed<'a>(&'a self, settings: &'a Arc<OperationSettings>) -> RouteMatch<'a> {
+    pub(crate) fn of_listed<'a>(&'a self, settings: &'a Arc<OperationSettings>) -> RouteMatch<'a> {
         let name = settings.name.as_str().into();
         RouteMatch {
             settings,

@@ -6,23 +6,45 @@ use serde_json::json;
 use toml::Value;
 
 use super::access::items;
-use super::diff::Difference;
+use super::diff::{Difference, SettingPath};
 
 /// The first line of the output of `policy show`.
 pub(crate) fn heading(version: u64, author: &str) -> String {
     format!("# version {version}, by {}", json!(author))
 }
 
+/// The version that `text` was exported from, if it starts with a [`heading`].
+pub(crate) fn shown_version(text: &str) -> Option<u64> {
+    text.strip_prefix("# version ")?.split_once(", by ")?.0.parse().ok()
+}
+
 /// The settings that changed from `base` to `active`, and have yet another value in `edited`.
-pub(crate) fn undone(base: &str, active: &str, edited: &str) -> Vec<String> {
-    let paths = |from, to| {
-        BTreeSet::from_iter(Difference::between(from, to).changes.into_iter().map(|it| it.path))
-    };
-    paths(base, active).intersection(&paths(active, edited)).map(ToString::to_string).collect()
+///
+/// A node that was down for one deployment starts with the file of the next, and both may have
+/// changed one setting. So if `active` was `deployed` from a file too, the edit's own value wins,
+/// unless it gives more access.
+pub(crate) fn undone(base: &str, active: &str, edited: &str, deployed: bool) -> Vec<String> {
+    let changed_since = changed_paths(base, active);
+    let superseding = if deployed { changed_paths(base, edited) } else { BTreeSet::new() };
+    let difference = Difference::between(active, edited);
+    let undoing = difference.changes.iter().filter(|change| {
+        let supersedes = superseding.contains(&change.path) && !difference.may_widen(change);
+        changed_since.contains(&change.path) && !supersedes
+    });
+    undoing.map(|change| change.path.to_string()).collect()
+}
+
+/// Whether `active` has every change from `base` to `edited`, whatever else it has.
+pub(crate) fn is_included(base: &str, active: &str, edited: &str) -> bool {
+    changed_paths(base, edited).is_disjoint(&changed_paths(active, edited))
+}
+
+fn changed_paths(before: &str, after: &str) -> BTreeSet<SettingPath> {
+    Difference::between(before, after).changes.into_iter().map(|change| change.path).collect()
 }
 
 /// The credentials that `after` has and `before` lacks.
-pub(crate) fn gained_credentials(before: &str, after: &str) -> BTreeSet<String> {
+pub(super) fn gained_credentials(before: &str, after: &str) -> BTreeSet<String> {
     Difference::between(before, after).gained_credentials()
 }
 

@@ -32,7 +32,7 @@ pub(super) async fn refuse(backend: &Store, active: &str, next: &str) -> Result<
     let had_access = |since: &Difference| {
         since.changes.is_empty() || !added.is_subset(&since.gained_credentials())
     };
-    if any_earlier(backend, next, had_access).await? {
+    if find_earlier(backend, next, had_access).await?.is_some() {
         return Err(ApplyError::RevivedAccess(listed(&BTreeSet::from_iter(admitting))));
     }
     Ok(())
@@ -40,15 +40,23 @@ pub(super) async fn refuse(backend: &Store, active: &str, next: &str) -> Result<
 
 /// Whether `text` has the settings of a version that has been replaced.
 pub(crate) async fn is_earlier_version(backend: &Store, text: &str) -> Result<bool, SubmitError> {
-    any_earlier(backend, text, |since| since.changes.is_empty()).await
+    Ok(newest_earlier_version(backend, text).await?.is_some())
 }
 
-/// Whether the difference from any earlier version to `text` `matches`.
-async fn any_earlier(
+/// The last version that had the settings of `text`, and has been replaced.
+pub(crate) async fn newest_earlier_version(
+    backend: &Store,
+    text: &str,
+) -> Result<Option<u64>, SubmitError> {
+    find_earlier(backend, text, |since| since.changes.is_empty()).await
+}
+
+/// The newest earlier version whose difference to `text` `matches`.
+async fn find_earlier(
     backend: &Store,
     text: &str,
     matches: impl Fn(&Difference) -> bool,
-) -> Result<bool, SubmitError> {
+) -> Result<Option<u64>, SubmitError> {
     let text = Arc::<str>::from(text);
     for PolicyDocument { version, .. } in backend.policy_history().into_iter().rev() {
         let Some(earlier) = backend.earlier_policy(version).await? else { continue };
@@ -56,8 +64,8 @@ async fn any_earlier(
         let text = Arc::clone(&text);
         let compare = move || Difference::between(&earlier.text, &text);
         if matches(&offload::run_unqueued(bytes, compare).await) {
-            return Ok(true);
+            return Ok(Some(version));
         }
     }
-    Ok(false)
+    Ok(None)
 }

@@ -4,6 +4,7 @@ use metrics::{counter, gauge};
 
 pub(crate) const POLICY_VERSION: &str = "oncegate_policy_version";
 pub(crate) const POLICY_DEGRADED: &str = "oncegate_policy_degraded";
+pub(crate) const POLICY_FILE_UNAPPLIED: &str = "oncegate_policy_file_unapplied";
 pub(crate) const FORMER_NAMINGS: &str = "oncegate_former_namings";
 pub(crate) const FORMER_NAMING_RECORDS: &str = "oncegate_former_naming_records";
 pub(crate) const WEBHOOKS: &str = "oncegate_webhook_deliveries_total";
@@ -35,7 +36,13 @@ pub(super) fn register() {
     counter!(OMITTED_PAGES).increment(0);
     let commit = crate::telemetry::build::commit();
     gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION"), "commit" => commit).set(1);
-    for name in [POLICY_VERSION, POLICY_DEGRADED, FORMER_NAMINGS, FORMER_NAMING_RECORDS] {
+    for name in [
+        POLICY_VERSION,
+        POLICY_DEGRADED,
+        POLICY_FILE_UNAPPLIED,
+        FORMER_NAMINGS,
+        FORMER_NAMING_RECORDS,
+    ] {
         gauge!(name).increment(0);
     }
     for resource in ["handshakes", "executions", "body_memory", "memory_limit"] {

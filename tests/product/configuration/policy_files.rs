@@ -1,6 +1,9 @@
 //! An edited policy file takes effect, and an outdated one brings back no revoked key.
 
+mod refusals;
+
 use std::fs;
+use std::time::Duration;
 
 use http::Method;
 use serde_json::json;
@@ -12,10 +15,23 @@ use crate::support::policy::{admin, policy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
 
+const UNAPPLIED: &str = "oncegate_policy_file_unapplied";
+
 const REFUNDS: &str = "[[operation]]\nmatch = 'POST /refunds'\n";
+const SHADOW: &str = "[defaults]\nmode = 'shadow'\n";
 
 fn of(tenants: &[&str]) -> String {
     policy(tenants, &admin("ops", "operator"))
+}
+
+fn retention(days: u8) -> String {
+    format!("[defaults]\nretention = '{days}d'\n")
+}
+
+async fn gauge(cluster: &Cluster, node: usize, name: &str) -> Option<u8> {
+    let metrics = send(cluster.api(node), Method::GET, "/metrics", &[], "").await.ok()?.text();
+    let is_series = |line: &&str| line.split([' ', '{']).next() == Some(name);
+    metrics.lines().find(is_series)?.rsplit(' ').next()?.parse().ok()
 }
 
 async fn status(cluster: &Cluster, node: usize, tenant: &str) -> u16 {
@@ -42,6 +58,95 @@ async fn restart(cluster: &mut Cluster, node: usize, text: &str) {
 async fn restart_until_ready(cluster: &mut Cluster, node: usize, text: &str) {
     restart(cluster, node, text).await;
     cluster.node_ready(node).await;
+}
+
+/// Edits the file of a single node and applies it, as the guide does.
+async fn edit_and_apply(cluster: &Cluster, text: &str) {
+    fs::write(cluster.folder.path().join("policy.toml"), text).unwrap();
+    apply(cluster, text, " --abandon-old-names").await.unwrap();
+    let copy = cluster.folder.path().join("data/1/deployed-policy.toml");
+    let is_saved = async || fs::read_to_string(&copy).is_ok_and(|saved| saved == text);
+    until("the node has saved the applied file", is_saved).await;
+}
+
+async fn replays(cluster: &Cluster, node: usize) -> bool {
+    let order = Order::new(&fresh_key());
+    assert_eq!(order.post(cluster.gateway(node)).await.status, 201);
+    order.post(cluster.gateway(node)).await.is_replay()
+}
+
+#[test]
+fn removing_the_line_that_turned_protection_off_ends_that() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let enforced = of(&["a"]);
+        let mut cluster = Setup::single(enforced.clone(), upstream.address).start().await;
+        let exempt = "[[operation]]\nmatch = 'POST /orders'\nprotect = false\n";
+
+        // The last round finds both of its files in the history.
+        for lines in [SHADOW, exempt, SHADOW] {
+            edit_and_apply(&cluster, &(enforced.clone() + lines)).await;
+            assert!(!replays(&cluster, 0).await);
+
+            // The running node sees the edit, and must not take it for an outdated file.
+            fs::write(cluster.folder.path().join("policy.toml"), &enforced).unwrap();
+            if lines == exempt {
+                tokio::time::sleep(Duration::from_millis(1500)).await;
+            }
+            cluster.kill(0);
+            cluster.start(0, &[]);
+            cluster.ready().await;
+            assert!(replays(&cluster, 0).await, "{lines}");
+        }
+    });
+}
+
+#[test]
+fn restart_undoes_no_later_apply() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let mut cluster = Setup::single(of(&["a"]), upstream.address).start().await;
+        let second = of(&["a"]) + REFUNDS;
+        apply(&cluster, &(of(&["a", "b"]) + SHADOW), " --abandon-old-names").await.unwrap();
+        cluster.stop(0).await;
+        cluster.start(0, &[]);
+        cluster.ready().await;
+        assert_eq!(version(&cluster).await, 2);
+
+        // A file that arrives late ends shadow mode, but an operator has gone back since.
+        edit_and_apply(&cluster, &(of(&["a", "b"]) + SHADOW)).await;
+        apply(&cluster, &second, "").await.unwrap();
+        apply(&cluster, &(second.clone() + SHADOW), " --abandon-old-names").await.unwrap();
+        restart_until_ready(&mut cluster, 0, &second).await;
+        assert_eq!(version(&cluster).await, 4);
+        assert!(!replays(&cluster, 0).await);
+    });
+}
+
+#[test]
+fn node_that_missed_a_deployment_serves_with_the_next() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let release = |tenants: &[&str], days| of(tenants) + &retention(days);
+        let mut cluster = Setup::new(release(&["a", "b"], 2), upstream.address).start().await;
+
+        // Both deployments change the retention, and the second also revokes a key.
+        restart_until_ready(&mut cluster, 0, &release(&["a", "b"], 3)).await;
+        restart_until_ready(&mut cluster, 2, &release(&["a"], 4)).await;
+        assert_eq!(status(&cluster, 2, "b").await, 401);
+
+        // The second node misses a third deployment too. It cannot tell that the next one removes
+        // `c` on purpose, so it leaves that to a node that has had `c`.
+        restart_until_ready(&mut cluster, 2, &release(&["a", "c"], 4)).await;
+        let last = release(&["a"], 4) + REFUNDS;
+        restart_until_ready(&mut cluster, 1, &last).await;
+        assert_eq!(status(&cluster, 1, "a").await, 201);
+        assert_eq!(gauge(&cluster, 1, UNAPPLIED).await, Some(1));
+
+        restart_until_ready(&mut cluster, 2, &last).await;
+        until("the alert ends", async || gauge(&cluster, 1, UNAPPLIED).await == Some(0)).await;
+        until("the key is revoked", async || status(&cluster, 1, "c").await == 401).await;
+    });
 }
 
 #[test]
@@ -96,7 +201,7 @@ fn refused_edit_turns_clients_away_until_it_is_applied() {
         assert_eq!(status(&cluster, 0, "a").await, 201);
 
         // The edit also stops protecting a live key.
-        let edited = of(&["a", "b"]) + "[defaults]\nmode = 'shadow'\n";
+        let edited = of(&["a", "b"]) + SHADOW;
         restart(&mut cluster, 0, &edited).await;
         until("the node says why", async || {
             let ready = send(api, Method::GET, "/readyz", &[], "").await;
@@ -118,11 +223,7 @@ fn key_that_was_added_last_is_revoked_by_removing_it() {
     run(async {
         let upstream = Upstream::start().await;
         let mut cluster = Setup::single(of(&["a"]), upstream.address).start().await;
-        fs::write(cluster.folder.path().join("policy.toml"), of(&["a", "b"])).unwrap();
-        apply(&cluster, &of(&["a", "b"]), "").await.unwrap();
-        let copy = cluster.folder.path().join("data/1/deployed-policy.toml");
-        let is_saved = async || fs::read_to_string(&copy).unwrap() == of(&["a", "b"]);
-        until("the node has saved the applied file", is_saved).await;
+        edit_and_apply(&cluster, &of(&["a", "b"])).await;
 
         restart_until_ready(&mut cluster, 0, &of(&["a"])).await;
         assert_eq!(status(&cluster, 0, "b").await, 401);
@@ -159,6 +260,13 @@ fn edit_of_the_shown_policy_may_remove_a_key_that_was_applied_since() {
 
         restart_until_ready(&mut cluster, 0, &format!("{heading}\n{}", of(&["a", "c"]))).await;
         assert_eq!(status(&cluster, 0, "b").await, 401);
+
+        // Without the key, this export has the settings that the host's file had before.
+        apply(&cluster, &of(&["a", "c", "d"]), "").await.unwrap();
+        let shown = cluster.cli(&format!("policy show --api {}", cluster.api(0))).await.unwrap();
+        let heading = shown.lines().next().unwrap();
+        restart_until_ready(&mut cluster, 0, &format!("{heading}\n{}", of(&["a", "c"]))).await;
+        assert_eq!(status(&cluster, 0, "d").await, 401);
     });
 }
 
