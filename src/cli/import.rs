@@ -66,9 +66,9 @@ enum LineOutcome {
 }
 
 pub(super) fn run(args: &ImportArgs) -> Result<(), CliError> {
-    let file = File::open(&args.file)
+    let text = File::open(&args.file)
+        .and_then(|file| text_file::stream(super::progress::reader("importing", file)))
         .map_err(|error| CliError::Message(format!("{}: {error}", args.file.display())))?;
-    let text = text_file::stream(super::progress::reader("importing", file));
     let reader = Box::new(BufReader::new(text));
     let lines = Mutex::new(Lines { reader, number: 0, imported: 0, expired: 0, refused: 0 });
     let access = args.api.access()?;
@@ -176,14 +176,14 @@ impl Lines {
             let mut line = Vec::new();
             let mut limited = self.reader.by_ref().take(LINE_MAX as u64 + 1);
             let read = limited.read_until(b'\n', &mut line);
-            let read = read.map_err(|error| format!("line {}: {error}", self.number + 1))?;
+            let read = read.map_err(|error| self.stop_unread(&error))?;
             if read == 0 {
                 return Ok(None);
             }
             self.number += 1;
             if line.len() > LINE_MAX && line.last() != Some(&b'\n') {
                 let rest = self.reader.skip_until(b'\n');
-                rest.map_err(|error| format!("line {}: {error}", self.number))?;
+                rest.map_err(|error| self.stop_unread(&error))?;
                 let why = format!("it is longer than {LINE_MAX} bytes");
                 return Ok(Some((self.number, Err(why))));
             }
@@ -205,6 +205,11 @@ impl Lines {
                 return Ok(Some((self.number, Ok(line.to_owned().into()))));
             }
         }
+    }
+
+    /// Text is decoded in blocks, so the fault may be some lines ahead.
+    fn stop_unread(&mut self, error: &std::io::Error) -> String {
+        self.stop(format!("stopped after {} lines: {error}", self.number))
     }
 
     /// Ends the input for the other senders too, and returns `error`.

@@ -11,6 +11,9 @@ use crate::net::json;
 /// The verdict of a row that deletes a completed record.
 pub(super) const FORGOTTEN: &str = "forgotten";
 
+/// Marks the end of a table. No text file contains it.
+const LAST_ROW: &str = "\0";
+
 /// One row. Other fields, such as those of an export, are ignored.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) struct Decision {
@@ -87,6 +90,8 @@ fn csv_rows(text: &str) -> Result<Vec<Row>, String> {
     let delimiter = text.bytes().find(|byte| b",;\t".contains(byte)).unwrap_or(b',');
     // Drop Excel's delimiter hint, but not its line.
     let text = text.strip_prefix(&format!("sep={}", char::from(delimiter))).unwrap_or(text);
+    // The reader lets an open quote swallow all later rows. It then swallows this one too.
+    let text = format!("{text}\n{LAST_ROW}");
     let mut reader = csv::ReaderBuilder::new()
         .delimiter(delimiter)
         .flexible(true)
@@ -102,8 +107,13 @@ fn csv_rows(text: &str) -> Result<Vec<Row>, String> {
         return Err(format!("the column {name:?} appears twice"));
     }
     let mut rows = Vec::new();
+    let mut line = 1;
     for record in reader.records() {
         let record = record.map_err(|error| error.to_string())?;
+        if record.iter().eq([LAST_ROW]) {
+            return Ok(rows);
+        }
+        line = record.position().map_or(0, |at| at.line() as usize);
         let cells = columns.iter().map(String::as_str).zip(&record);
         let cells: HashMap<_, _> = cells.filter(|(_, cell)| !cell.is_empty()).collect();
         if !cells.is_empty() {
@@ -111,10 +121,10 @@ fn csv_rows(text: &str) -> Result<Vec<Row>, String> {
                 length if length == columns.len() => csv_row(&cells),
                 length => Err(format!("expected {} fields, found {length}", columns.len())),
             };
-            rows.push((record.position().map_or(0, |at| at.line() as usize), row));
+            rows.push((line, row));
         }
     }
-    Ok(rows)
+    Err(format!("line {line}: a quote is never closed, so the file is damaged or cut off"))
 }
 
 fn csv_row(cells: &HashMap<&str, &str>) -> Result<Decision, String> {

@@ -40,3 +40,24 @@ fn other_encodings_and_workbooks_are_refused_with_the_remedy() {
 fn endless_input_is_refused_at_the_limit() {
     assert_eq!(decode(io::repeat(b'a'), 10).unwrap_err().kind(), ErrorKind::FileTooLarge);
 }
+
+#[test]
+fn replacement_character_that_was_written_is_kept() {
+    for bytes in accepted_forms("a\u{fffd}") {
+        assert_eq!(decode(bytes.as_slice(), 100).unwrap(), "a\u{fffd}");
+    }
+}
+
+#[test]
+fn damaged_utf16_is_refused() {
+    let cases: [(&str, &[u8]); 5] = [
+        ("half a unit", b"\xff\xfea"),
+        ("half a pair at the end", b"\xff\xfea\0\x3d\xd8"),
+        ("a lone high surrogate", b"\xff\xfe\x3d\xd8a\0"),
+        ("a lone low surrogate", b"\xfe\xff\xdc\xb3\0a"),
+        ("a lost byte", b"\xfe\xff\0ab\0\n\0c"),
+    ];
+    for (kind, bytes) in cases {
+        assert_eq!(decode_bytes(bytes, 100).unwrap_err().to_string(), DAMAGED, "{kind}");
+    }
+}

@@ -76,6 +76,46 @@ fn files_with_a_byte_order_mark_work_like_clean_ones() {
 }
 
 #[test]
+fn damaged_files_are_refused_before_any_row_applies() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let cluster = Setup::single(rules(), upstream.address).start().await;
+        let api = format!("--api {}", cluster.api(0));
+        let resolve = format!("records resolve --file rows --dry-run {api}");
+        let refusal = async |command: &str, bytes: &[u8]| {
+            write(&cluster, "rows", bytes);
+            cluster.cli(command).await.unwrap_err()
+        };
+
+        let table = "record,fence,verdict,reason\nAQ,1,,ask \u{fffd}\nAg,2,,paid 💳";
+        let [utf16, utf8] = windows_forms(table);
+        for valid in [&utf16, &utf8] {
+            // This complaint comes after every row has been read.
+            let error = refusal(&resolve, valid).await;
+            assert!(error.contains("no row has a \"verdict\""), "{error}");
+        }
+
+        let reason = utf16.windows(4).position(|bytes| bytes == b"a\0s\0").unwrap();
+        let (before, after) = utf16.split_at(reason);
+        for damaged in [
+            &utf16[..utf16.len() - 1],
+            &utf16[..utf16.len() - 2],
+            &[before, &after[1..]].concat(),
+            &[before, b"\x3d\xd8", after].concat(),
+            &[before, b"\xb3\xdc", after].concat(),
+        ] {
+            for command in [&resolve, &format!("records import rows {api}"), "config check rows"] {
+                let error = refusal(command, damaged).await;
+                assert!(error.contains("UTF-16 text is damaged"), "{command}: {error}");
+            }
+        }
+
+        let error = refusal(&resolve, table.replace("ask", "\"ask").as_bytes()).await;
+        assert!(error.contains("line 2: a quote is never closed"), "{error}");
+    });
+}
+
+#[test]
 fn a_backup_can_use_the_root_of_a_file_system() {
     run(async {
         let upstream = Upstream::start().await;
