@@ -5,8 +5,6 @@ static_resources:
     - name: api
       address:
         socket_address: { address: 0.0.0.0, port_value: 8000 }
-      # A request can be retried only if its body fits.
-      per_connection_buffer_limit_bytes: 2097152
       filter_chains:
         - filters:
             - name: envoy.filters.network.http_connection_manager
@@ -51,6 +49,8 @@ static_resources:
                   virtual_hosts:
                     - name: api
                       domains: ["*"]
+                      # A request can be retried only if its body fits.
+                      request_body_buffer_limit: 17825792
                       routes:
                         # Resent if a gateway is lost. List only routes that oncegate protects.
                         - name: protected

@@ -61,7 +61,7 @@ http:
         initialInterval: 500ms
         status: ["502"]
         retryNonIdempotentMethod: true
-        maxRequestBodyBytes: 1048576
+        maxRequestBodyBytes: 16777216
     reconnect:
       retry: { attempts: 5, initialInterval: 500ms }
 

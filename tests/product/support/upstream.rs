@@ -7,6 +7,7 @@
 //! - `slow-read=MS`: wait before responding to a read.
 //! - `status=CODE`: return this status.
 //! - `drop=before|after`: close the connection before or after executing, without a response.
+//! - `drop=first`: like `after`, for the first execution of a key.
 //!
 //! A handler's journal is in whichever database its request names, unless its marker names one.
 
@@ -35,6 +36,7 @@ pub(crate) struct Execution {
     pub(crate) key: String,
     pub(crate) fence: u64,
     pub(crate) attempt: u32,
+    pub(crate) body_bytes: usize,
 }
 
 /// An upstream response.
@@ -138,17 +140,18 @@ impl Upstream {
             return Ok(response);
         }
         let drop = how.get("drop").map(String::as_str);
-        body.collect().await.map_err(|_| "the request broke off")?;
+        let body = body.collect().await.map_err(|_| "the request broke off")?.to_bytes();
         tokio::time::sleep(Duration::from_millis(millis("delay"))).await;
         if drop == Some("before") {
             return Err("dropped before the execution");
         }
-        let (number, execution) = self.execute(&head);
+        let (number, execution) = self.execute(&head, body.len());
         tokio::time::sleep(Duration::from_millis(millis("hold"))).await;
         if how.contains_key("gated") {
             self.is_released.subscribe().wait_for(|it| *it).await.unwrap();
         }
-        if drop == Some("after") {
+        let is_first = || self.executions(&execution.key) == 1;
+        if drop == Some("after") || (drop == Some("first") && is_first()) {
             return Err("dropped after the execution");
         }
         let given = self.responses.lock().unwrap().get(head.uri.path()).cloned();
@@ -164,7 +167,7 @@ impl Upstream {
             .unwrap())
     }
 
-    fn execute(&self, head: &http::request::Parts) -> (usize, Execution) {
+    fn execute(&self, head: &http::request::Parts, body_bytes: usize) -> (usize, Execution) {
         let header = |name: &str| {
             head.headers.get(name).map_or("", |value| value.to_str().unwrap()).to_owned()
         };
@@ -173,6 +176,7 @@ impl Upstream {
             key: header("idempotency-key"),
             fence: header("idempotency-fence").parse().unwrap_or(0),
             attempt: header("idempotency-attempt").parse().unwrap_or(0),
+            body_bytes,
         };
         let mut ledger = self.ledger.lock().unwrap();
         ledger.push(execution.clone());

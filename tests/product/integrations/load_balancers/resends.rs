@@ -3,10 +3,12 @@
 //! Stubs stand in for the gateways, because a real one that drops a connection is dead, and could
 //! not show that the request came again. `sdk/tests/test_load_balancers.py` covers TLS.
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use http::Method;
 
 use super::{ID, executions, request, start_all};
+use crate::support::http::send;
 use crate::support::proxy::{Kind, Proxy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run};
@@ -64,5 +66,37 @@ fn unprotected_write_is_not_resent_after_a_lost_connection() {
             assert_each_runs_once(proxy, &gateways, &path, status).await;
         };
         join_all(proxies.iter().map(check)).await;
+    });
+}
+
+#[test]
+#[ignore = "needs five load balancers"]
+fn largest_body_arrives_whole_and_so_does_its_resend() {
+    const LARGEST: usize = 16 << 20;
+    run(async {
+        let gateway = Upstream::start().await;
+        let body = Bytes::from(vec![b'x'; LARGEST]);
+
+        let check = async |proxy: &Proxy| {
+            let upload = async |path| {
+                let id = fresh_key();
+                let headers = [(ID, &*id), ("idempotency-key", &*id)];
+                let response = send(proxy.address, Method::POST, path, &headers, body.clone());
+                let status = response.await.map(|response| response.status.as_u16());
+                let received = executions(&gateway, &id).into_iter();
+                (status, Vec::from_iter(received.map(|execution| execution.body_bytes)))
+            };
+            let kind = proxy.kind;
+            assert_eq!(upload("/photos").await, (Ok(201), vec![LARGEST]), "{kind:?}");
+
+            let (status, sizes) = upload("/payments?drop=first").await;
+            if [Kind::Envoy, Kind::Caddy, Kind::Traefik].contains(&kind) {
+                assert_eq!((status, sizes), (Ok(201), vec![LARGEST; 2]), "{kind:?}");
+            } else {
+                assert_eq!((status, sizes), (Ok(502), vec![LARGEST]), "{kind:?}");
+            }
+        };
+        join_all(start_all([gateway.address; 3], gateway.address.port()).await.iter().map(check))
+            .await;
     });
 }
