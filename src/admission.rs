@@ -10,7 +10,7 @@
 //! | Memory for HTTP/2 heads | Too many are unfinished | Closed | `net::listener` |
 //! | The tenant's rate | It exceeds `rate_limit` | 429 | `service::rate_limit` |
 //! | The process's memory | It is measured near its limit | 503 | `headroom` |
-//! | Body memory | A holder has its share of `memory.bodies` | 503 | `budget` |
+//! | Body memory | A holder has its share of `memory.bodies`, or uploads theirs | 503 | `budget` |
 //! | Execution slots | A holder has its share | 503 | `slots` |
 //! | The processor | A holder has its share of the queue | 503 | `slots` |
 //! | Links and disks | They keep a standing queue | 503 | `cluster::flow` |
@@ -35,7 +35,7 @@ mod slots;
 pub(crate) mod usage;
 
 pub(crate) use budget::BodyMemory;
-pub(crate) use budget::{MemoryFull, Reservation};
+pub(crate) use budget::{MEDIUM_BODY_BYTES, MemoryFull, Reservation, SMALL_BODY_BYTES};
 pub(crate) use headroom::{CODE_BYTES, Headroom};
 pub(crate) use holder::{Holder, Rivals};
 pub(crate) use intake::{BodyReader, NoTurn, Turn};

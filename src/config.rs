@@ -159,10 +159,21 @@ pub struct GatewaySettings {
     pub region: String,
     /// Whether a proxy in front of the application can generate responses.
     pub answers_from: ResponseSource,
-    /// The largest request body that a protected request may have.
+    /// The largest body that is buffered for a request without a key header, or copied in shadow
+    /// mode.
     pub max_request_body: ByteSize,
+    /// The largest body of a request with a key header. A written `max_request_body` sets both.
+    pub max_keyed_body: ByteSize,
     /// How long in-flight requests and executions may continue during shutdown.
     pub finish_within: Duration,
+}
+
+impl GatewaySettings {
+    /// Lowers the default for requests with a key header to what the process can `afford`. A
+    /// written limit stays, because the two limits are then equal.
+    pub(crate) fn fitted_to(self, afford: ByteSize) -> Self {
+        Self { max_keyed_body: self.max_keyed_body.min(afford).max(self.max_request_body), ..self }
+    }
 }
 
 /// `[peer_tls]`.

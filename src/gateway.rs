@@ -6,6 +6,7 @@ mod admission;
 mod auth_upstream;
 pub(crate) mod background;
 mod body_digest;
+mod body_limit;
 mod cancellation;
 mod compression;
 mod cors;

@@ -39,15 +39,21 @@ const WITHOUT_EFFECT: [&str; 5] = ["GET", "HEAD", "OPTIONS", "PUT", "DELETE"];
 /// The gateway settings included in the terms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The largest body of a protected request.
+    /// The largest body of a protected request without a key header.
     pub max_request_body: ByteSize,
+    /// The largest body of a request with a key header.
+    pub max_keyed_body: ByteSize,
     /// The source of upstream responses.
     pub answers_from: ResponseSource,
 }
 
 impl From<&GatewaySettings> for Limits {
     fn from(settings: &GatewaySettings) -> Self {
-        Self { max_request_body: settings.max_request_body, answers_from: settings.answers_from }
+        Self {
+            max_request_body: settings.max_request_body,
+            max_keyed_body: settings.max_keyed_body,
+            answers_from: settings.answers_from,
+        }
     }
 }
 
@@ -57,6 +63,9 @@ pub struct PublishedTerms {
     methods: [&'static str; 2],
     #[serde(skip_serializing_if = "Option::is_none")]
     max_request_body_bytes: Option<u64>,
+    /// The limit without a key header, if it is lower.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_searched_body_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     answers_from: Option<&'static str>,
     operations: Vec<OperationTerms>,
@@ -248,7 +257,10 @@ impl PublishedTerms {
         };
         Self {
             methods: METHODS,
-            max_request_body_bytes: limits.map(|limits| limits.max_request_body.as_u64()),
+            max_request_body_bytes: limits.map(|limits| limits.max_keyed_body.as_u64()),
+            max_searched_body_bytes: limits
+                .filter(|limits| limits.max_request_body < limits.max_keyed_body)
+                .map(|limits| limits.max_request_body.as_u64()),
             answers_from: limits.map(|limits| match limits.answers_from {
                 ResponseSource::Application => "application",
                 ResponseSource::Proxy => "proxy",

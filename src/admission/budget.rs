@@ -3,6 +3,9 @@
 //! Connections and requests are cheap, but their buffered bodies are not, so every buffer reserves
 //! its bytes here first. When the budget is exhausted, requests get a retryable error before any
 //! key is claimed.
+//!
+//! Fair shares alone would not protect a small payment from uploads, which may have its route and
+//! even its caller. So the larger a request body is, the more of the budget it must leave free.
 
 use std::pin::Pin;
 use std::sync::{Arc, Once};
@@ -26,6 +29,19 @@ use crate::problem::Problem;
 /// starve renewals and completions.
 const IN_FLIGHT_RESERVE: usize = 8;
 
+/// A request body of up to this size may use all that new work may.
+pub(crate) const SMALL_BODY_BYTES: u64 = 64 << 10;
+
+/// A request body above this size is an upload.
+pub(crate) const MEDIUM_BODY_BYTES: u64 = 1 << 20;
+
+/// Divisor for the further share that a medium body leaves free. A larger share would refuse a
+/// medium payment beside a crowd of other requests.
+const MEDIUM_RESERVE: usize = 32;
+
+/// The same for an upload.
+const UPLOAD_RESERVE: usize = 4;
+
 const NEAR_LIMIT: &str = "the server is near its memory limit";
 
 /// The body memory budget. Clones share it.
@@ -44,13 +60,23 @@ pub(crate) struct Reservation {
     share: Share,
     /// Bytes of the budget that this reservation must leave free.
     kept_back: usize,
+    request_body: Option<RequestBody>,
     _turn: Option<Turn>,
 }
 
-/// The budget, or a holder's share of it, is exhausted.
+/// What decides how much a request body must leave to smaller ones.
+#[derive(Debug)]
+struct RequestBody {
+    /// The length that it has announced, or else 0.
+    announced: u64,
+    intake: Option<Arc<Intake>>,
+}
+
+/// The budget, a holder's share of it, or the process's memory for uploads is exhausted.
 #[derive(Clone, Debug)]
 pub(crate) struct MemoryFull {
-    excess: Excess,
+    /// `None` if the budget has room, but the process has not.
+    excess: Option<Excess>,
     holder: Option<Arc<Holder>>,
 }
 
@@ -151,7 +177,20 @@ impl BodyMemory {
     /// An empty reservation that cannot use the in-flight reserve.
     pub(crate) fn for_new_work(&self) -> Reservation {
         let share = self.shares.share(self.holder.as_ref());
-        Reservation { share, kept_back: self.shares.total / IN_FLIGHT_RESERVE, _turn: None }
+        let kept_back = self.shares.total / IN_FLIGHT_RESERVE;
+        Reservation { share, kept_back, request_body: None, _turn: None }
+    }
+
+    /// An empty reservation for a request body of at least `announced` bytes, which leaves room
+    /// for smaller ones.
+    pub(crate) fn for_request_body(&self, announced: u64) -> Reservation {
+        let body = RequestBody { announced, intake: self.intake.clone() };
+        Reservation { request_body: Some(body), ..self.for_new_work() }
+    }
+
+    /// Whether only an upload would be refused now.
+    pub(crate) fn has_room_for_medium_body(&self) -> bool {
+        self.for_request_body(0).grow(MEDIUM_BODY_BYTES as usize).is_ok()
     }
 
     /// An empty reservation that can use the whole budget.
@@ -163,8 +202,28 @@ impl BodyMemory {
 impl Reservation {
     /// Reserves `bytes` additional bytes.
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), MemoryFull> {
-        let grown = self.share.grow(bytes, self.kept_back);
+        let grown = self
+            .left_to_smaller_bodies(bytes)
+            .ok_or(None)
+            .and_then(|left| self.share.grow(bytes, self.kept_back + left).map_err(Some));
         grown.map_err(|excess| MemoryFull { excess, holder: self.share.holder.clone() })
+    }
+
+    /// How much more of the budget must stay free if this grows by `bytes`, which is how a body
+    /// without a length shows its size. `None` if the process has no memory for an upload.
+    fn left_to_smaller_bodies(&self, bytes: usize) -> Option<usize> {
+        let Some(RequestBody { announced, intake }) = &self.request_body else { return Some(0) };
+        let size = (self.share.amount().saturating_add(bytes) as u64).max(*announced);
+        let budget = self.share.resource();
+        if size <= SMALL_BODY_BYTES {
+            Some(0)
+        } else if size <= MEDIUM_BODY_BYTES {
+            Some(budget.total / MEDIUM_RESERVE)
+        } else {
+            let others = budget.used() - self.share.amount();
+            let fits = intake.as_ref().is_none_or(|intake| intake.headroom.admits_upload(others));
+            fits.then_some(budget.total / UPLOAD_RESERVE)
+        }
     }
 
     /// Keeps `turn` for as long as the reserved bytes.
@@ -189,6 +248,9 @@ impl Reservation {
 
 impl From<MemoryFull> for Problem {
     fn from(MemoryFull { excess, holder }: MemoryFull) -> Self {
+        let Some(excess) = excess else {
+            return Resource::MemoryLimit.refuse(holder.as_deref(), NEAR_LIMIT);
+        };
         let reason = format!("body memory limit reached (memory.bodies) for {}", excess.subject());
         Resource::BodyMemory.refuse(holder.as_deref(), &reason)
     }
@@ -275,6 +337,20 @@ mod tests {
         assert!(in_flight.grow(1).is_err());
         drop((new, in_flight));
         assert_eq!(memory.taken(), 0);
+    }
+
+    #[test]
+    fn larger_request_bodies_leave_room_for_smaller_ones() {
+        let memory = BodyMemory::new(ByteSize::mib(32));
+        let mut held = Vec::new();
+        for (announced, mebibytes) in [(2 << 20, 20), (1 << 20, 27), (0, 28)] {
+            held.extend(std::iter::from_fn(|| {
+                let mut body = memory.for_request_body(announced);
+                body.grow(SMALL_BODY_BYTES as usize).ok().map(|()| body)
+            }));
+            assert_eq!(memory.taken(), mebibytes << 20);
+            assert_eq!(memory.has_room_for_medium_body(), mebibytes == 20);
+        }
     }
 
     #[tokio::test]

@@ -38,9 +38,7 @@ impl Headroom {
         reserved: usize,
         weight: impl FnOnce() -> Weight,
     ) -> bool {
-        // Some requests always run. Memory that they do not hold may never be returned, and
-        // refusing them all would then last for ever.
-        if !self.may_refuse || (reserved as u64) < self.limit / 32 {
+        if self.admits_any(reserved) {
             return true;
         }
 
@@ -52,6 +50,18 @@ impl Headroom {
             Weight::Light => self.percent(98).saturating_sub(waiting / 2),
         };
         self.meter.bytes() <= mark
+    }
+
+    /// Whether an upload may grow beside the `reserved` body memory of other requests. It stops
+    /// well below their marks, because it has yet to be parsed.
+    pub(super) fn admits_upload(&self, reserved: usize) -> bool {
+        self.admits_any(reserved) || self.meter.bytes() <= self.percent(60)
+    }
+
+    /// Some requests always run. Memory that they do not hold may never be returned, and refusing
+    /// them all would then last for ever.
+    fn admits_any(&self, reserved: usize) -> bool {
+        !self.may_refuse || (reserved as u64) < self.limit / 32
     }
 
     /// How many bytes of responses may be on their way to the store. `None` if any more could get
@@ -95,6 +105,16 @@ mod tests {
         assert_eq!(admitted(&headroom, 190, 1000), [true, false, false]);
         assert_eq!(admitted(&headroom, 210, 1000), [false; 3]);
         assert_eq!(admitted(&headroom, 150, 1000), [true; 3]);
+    }
+
+    #[test]
+    fn uploads_stop_before_other_requests_but_one_always_runs() {
+        let headroom = Headroom::new(256 << 20, true, Meter::new(None));
+        assert_eq!(admitted(&headroom, 130, 1000), [true; 3]);
+        assert!(headroom.admits_upload(1000 << 16));
+        assert_eq!(admitted(&headroom, 150, 1000), [true; 3]);
+        assert!(!headroom.admits_upload(1000 << 16));
+        assert!(headroom.admits_upload(0));
     }
 
     #[test]

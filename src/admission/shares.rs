@@ -178,6 +178,14 @@ impl State {
 }
 
 impl Share {
+    pub(super) fn amount(&self) -> usize {
+        self.amount
+    }
+
+    pub(super) fn resource(&self) -> &FairShares {
+        &self.shares
+    }
+
     /// Adds `amount`, unless that is unfair or would leave less than `kept_back`.
     pub(super) fn grow(&mut self, amount: usize, kept_back: usize) -> Result<(), Excess> {
         if amount == 0 {

@@ -15,7 +15,6 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use bytesize::ByteSize;
 use clap::Args;
 use cluster::meta::Survive;
 use cluster::{Client, NodeConfig, NodeId, Peer, Readiness};
@@ -33,6 +32,7 @@ use super::{CliError, InitialPolicy, LogArgs, bind, folder, read_policy};
 use crate::advice::ledger;
 use crate::config::process::edge::EdgeSettings;
 use crate::config::process::upstream::UpstreamSettings;
+use crate::config::process::{KEYED_BODY, REQUEST_BODY};
 use crate::config::{FINISH_WITHIN, GatewaySettings, Policy, RuntimeSettings, parse_upstream};
 use crate::net::shutdown::{self, Stop};
 use crate::net::tls::ClientTls;
@@ -57,9 +57,6 @@ const PASSTHROUGH: &str = include_str!("dev/passthrough.toml");
 
 /// The region of all nodes and the gateway.
 const REGION: &str = "local";
-
-/// The largest request body of a protected request, the default of every gateway.
-pub(super) const REQUEST_BODY_MAX: ByteSize = ByteSize::mib(1);
 
 /// The startup timeout, which allows for elections and for replaying a long log.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -387,7 +384,8 @@ fn gateway_settings(listen: SocketAddr, upstream: &Uri) -> Result<GatewaySetting
         client_timeouts: Default::default(),
         region: REGION.to_owned(),
         answers_from: ResponseSource::Application,
-        max_request_body: REQUEST_BODY_MAX,
+        max_request_body: REQUEST_BODY,
+        max_keyed_body: KEYED_BODY,
         finish_within: FINISH_WITHIN.to_std(),
     })
 }

@@ -6,6 +6,7 @@ use clap::Args;
 
 use super::{CliError, print_warnings};
 use crate::config::{Kind, Policy, Process};
+use crate::server::memory::MemoryPlan;
 use crate::terms::{Limits, PublishedTerms};
 
 #[derive(Debug, Args)]
@@ -50,7 +51,9 @@ fn read(file: &Path) -> Result<PublishedTerms, CliError> {
                     file.display()
                 ))
             })?;
-            (policy, process.gateway.as_ref().map(Limits::from))
+            let block_cache = process.node.as_ref().and_then(|node| node.block_cache);
+            let largest = MemoryPlan::largest_body_by_settings(block_cache, &process.runtime);
+            (policy, process.gateway.map(|gateway| Limits::from(&gateway.fitted_to(largest))))
         }
         Some(Kind::Policy) | None => (file.to_owned(), None),
     };

@@ -47,6 +47,13 @@ pub(crate) const API_PORT: u16 = 7201;
 /// Upper bound on `max_request_body`. Bodies are fully buffered.
 pub(crate) const REQUEST_BODY_MAX: ByteSize = ByteSize::mib(64);
 
+/// The default of `max_request_body`, for which every process has the memory.
+pub(crate) const REQUEST_BODY: ByteSize = ByteSize::mib(1);
+
+/// The default for requests with a key header. Client libraries put one on every `POST`, so it
+/// must admit ordinary uploads.
+pub(crate) const KEYED_BODY: ByteSize = ByteSize::mib(16);
+
 /// Default drain timeout. It covers the default `max_execution`.
 pub(crate) const FINISH_WITHIN: Millis = Millis::from_secs(60);
 
@@ -360,7 +367,8 @@ fn gateway_settings(section: &Section<'_>, region: String) -> Option<GatewaySect
     let answers_from = section.choice("answers_from", &choices);
     let answers_from = section.effective("answers_from", answers_from, ResponseSource::Application);
     let body = section.size("max_request_body", REQUEST_BODY_MAX);
-    let body = section.effective("max_request_body", body, ByteSize::mib(1));
+    let max_keyed_body = body.as_ref().map_or(KEYED_BODY, |written| written.value);
+    let body = section.effective("max_request_body", body, REQUEST_BODY);
     let finish = section.duration("finish_within", Millis::new(0)..=FINISH_WITHIN_MAX);
     let finish = section.effective("finish_within", finish, FINISH_WITHIN);
     section.finish();
@@ -376,6 +384,7 @@ fn gateway_settings(section: &Section<'_>, region: String) -> Option<GatewaySect
             region: own_region.map_or(region, |own| own.value.to_owned()),
             answers_from: answers_from?.value,
             max_request_body: body?.value,
+            max_keyed_body,
             finish_within: finish?.value.to_std(),
         },
         listen,

@@ -7,12 +7,13 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::StatusCode;
 use http::request::Parts;
+use http_body::Body as _;
 use tokio::time::timeout;
 
 use super::Gateway;
 use super::requester::Requester;
 use super::upstream::{Protection, Source, Upstream};
-use crate::admission::{BodyMemory, Holder, InFlight, Refusal, Reservation};
+use crate::admission::{BodyMemory, Holder, InFlight, MEDIUM_BODY_BYTES, Refusal, Reservation};
 use crate::auth::tenant::{Identity, Use};
 use crate::config::{OperationSettings, Route, RouteMatch};
 use crate::net::body::buffer;
@@ -128,21 +129,33 @@ impl Gateway {
         holder: &Arc<Holder>,
         memory: &BodyMemory,
         body: Body,
+        limit: u64,
         operation: &OperationSettings,
     ) -> Result<(Bytes, InFlight, Reservation), Problem> {
         let executions = &self.shared.resources.executions;
-        let refusal = |problem: Problem| {
+        let announced = body.size_hint().lower();
+        let refusal = |problem: Problem, is_upload: bool| {
             if problem.status() != StatusCode::SERVICE_UNAVAILABLE {
                 return Refusal { problem, delay: Duration::ZERO };
             }
-            executions.give_memory_up(holder);
+            // A payment's late response is worth more than an upload.
+            if !is_upload {
+                executions.give_memory_up(holder);
+            }
             Refusal { problem, delay: OUT_OF_MEMORY_DELAY }
         };
         let reserve = async {
             executions.shed(holder)?;
-            memory.check_headroom(executions.in_flight(), 0).map_err(refusal)?;
-            let limit = self.shared.settings.max_request_body.as_u64();
-            let body = buffer::read(body, limit, memory.for_new_work()).await.map_err(refusal)?;
+            let is_upload = announced > MEDIUM_BODY_BYTES;
+            memory
+                .check_headroom(executions.in_flight(), 0)
+                .map_err(|it| refusal(it, is_upload))?;
+            let body = buffer::read(body, limit, memory.for_request_body(announced))
+                .await
+                .map_err(|it| refusal(it, is_upload || memory.has_room_for_medium_body()))?;
+
+            let is_upload = body.len() as u64 > MEDIUM_BODY_BYTES;
+            let refusal = |problem| refusal(problem, is_upload);
             let slot = executions.acquire(holder).await?;
             // A whole burst can pass the first check before any of it takes memory.
             memory.check_headroom(executions.in_flight(), body.len()).map_err(refusal)?;

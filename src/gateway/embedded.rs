@@ -47,7 +47,8 @@ use crate::service::context::Context;
 use crate::service::details::Origin;
 use crate::service::journal::{self, Proof, ResumingOperation};
 use crate::service::naming::{
-    Caller, ClusterPolicy, Framework, Located, Search, Subject, former_input,
+    Caller, ClusterPolicy, FormerHeader, FormerInput, Framework, Located, Search, Subject,
+    former_header, former_input,
 };
 use crate::service::redirect::RedirectSource;
 use crate::service::traffic::{OperationTraffic, Traffic};
@@ -175,14 +176,22 @@ impl Incoming {
         self: &Arc<Self>,
         search: Search<'_>,
     ) -> Result<Option<Located>, Problem> {
-        if former_input(search.policy, &self.without_body()).is_none() {
-            return Ok(None);
-        }
-        match self.subject().await {
-            // No request with a body over the limit has been protected.
-            Err(problem) if problem.code() == Code::BodyTooLarge => Ok(None),
-            subject => search.locate_if(false, subject?).await,
-        }
+        let without_body = self.without_body();
+        let Some(input) = former_input(search.policy, &without_body) else { return Ok(None) };
+        let too_large = match self.subject().await {
+            Err(problem) if problem.code() == Code::BodyTooLarge => problem,
+            subject => return search.locate_if(false, subject?).await,
+        };
+
+        // A gateway accepts larger bodies, and may have protected the first attempt.
+        let may_be_retry = match former_header(search.policy, &without_body) {
+            Some(FormerHeader::NeedsBody) => true,
+            None if input != FormerInput::Head => false,
+            Some(FormerHeader::NamesRecord) | None => {
+                search.locate_if(false, Subject::Request(without_body.into())).await?.is_some()
+            }
+        };
+        if may_be_retry { Err(too_large) } else { Ok(None) }
     }
 
     async fn subject(self: &Arc<Self>) -> Result<Subject, Problem> {

@@ -7,7 +7,7 @@
 //! | 3. Match the route: protect, observe or pass through | `decision`, `shadow`, `passthrough` |
 //! | 4. Authenticate and rate limit | `admission`, `auth::tenant`, `service::rate_limit` |
 //! | 5. Parse the idempotency key | `decision`, `service::naming` |
-//! | 6. Buffer the body; reserve capacity for the response | `admission`, `crate::admission` |
+//! | 6. Buffer the body; reserve capacity for the response | `admission`, `body_limit` |
 //! | 7. Find the record, fingerprint, build the claim | `prepare`, `service::{naming, claim}` |
 //! | 8. Claim the key; a replay or a conflict skips to 11 | `driver`, `waiting` |
 //! | 9. Call the upstream | `exchange`, `headers`, `upstream` |
@@ -73,6 +73,13 @@ impl<'a> Context<'a> {
     /// For a stored request, which `client` once sent.
     pub(super) fn without_client(matched: &'a RouteMatch<'a>, client: &'a Client) -> Self {
         Self { matched, client, is_former: false, message: &Message::Plain }
+    }
+
+    fn body_limit(&self, gateway: &Gateway, head: &Parts) -> u64 {
+        match self.is_former {
+            true => gateway.former_body_limit(),
+            false => gateway.body_limit(head, self.matched.settings),
+        }
     }
 
     fn recipient(&self) -> Recipient<'a> {
@@ -249,6 +256,7 @@ impl Gateway {
             advisor.received(&head.headers);
         }
         let length = declared_length(&head.headers);
+        let limit = route.body_limit(self, &head);
         let step = match admitted {
             Ok(identity) => {
                 self.protect(head, body, route, identity, operation.answer_within).await
@@ -270,7 +278,7 @@ impl Gateway {
         }
         let response = next.response_mut();
         if response.extensions().get() == Some(&Code::BodyTooLarge) {
-            advisor.too_large(length, self.shared.settings.max_request_body.as_u64());
+            advisor.too_large(length, limit);
         }
         *response = recipient.deliver(take(response)).await;
         if let Some(encodings) = encodings {
@@ -297,7 +305,8 @@ impl Gateway {
         let holder = self.holder(&identity, matched);
         let head = Arc::new(head);
         let memory = self.shared.resources.memory.for_holder(holder.clone());
-        let reserve = |body| self.reserve(&holder, &memory, body, operation);
+        let limit = route.body_limit(self, &head);
+        let reserve = |body| self.reserve(&holder, &memory, body, limit, operation);
         let (body, slot, reservation) = grpc::buffer_unless_open(&head, body, reserve).await?;
         let located = match self.locate(&head, &body, route, &identity, &memory).await {
             Ok(located) => located,
@@ -331,7 +340,12 @@ impl Gateway {
         identity: &Identity,
         memory: &BodyMemory,
     ) -> Result<Located, Problem> {
-        let subject = Subject::Request(self.decode(head, body, memory).await?.into());
+        // Any gateway may have to resend a stored request, and must be able to decompress it.
+        let limit = match route.matched.settings.resume_for() {
+            Some(_) if !route.is_former => self.shared.settings.max_request_body.as_u64(),
+            _ => route.body_limit(self, head),
+        };
+        let subject = Subject::Request(self.decode(head, body, limit, memory).await?.into());
         let search = self.search(head, Ok(identity), Mode::Enforce);
         let located = search.locate_if(!route.is_former, subject).await?;
         // Without a record, the former one has just ended, and the request is served again.

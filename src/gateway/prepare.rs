@@ -12,13 +12,15 @@ use http_body::Body as _;
 use protocol::execution::CLAIM_TIMEOUT;
 
 use super::Gateway;
+use super::body_limit::decode_in_steps;
 use super::decision::{BodyFacts, Buffered};
 use super::store_policy::StorePolicy;
-use crate::admission::{BodyMemory, Holder};
+use crate::admission::{BodyMemory, Holder, MEDIUM_BODY_BYTES};
 use crate::auth::tenant::Identity;
+use crate::config::process::REQUEST_BODY_MAX;
 use crate::config::{Mode, RouteMatch};
 use crate::net::body::buffer;
-use crate::net::body::decompress::Content;
+use crate::net::body::decompress::{Content, TooLarge};
 use crate::net::body::peek::{self, JsonEnd};
 use crate::net::offload;
 use crate::net::rpc::{RpcProtocol, protobuf};
@@ -31,7 +33,8 @@ use crate::service::context::Collector;
 use crate::service::details::Origin;
 use crate::service::journal::Proof;
 use crate::service::naming::{
-    Caller, FormerInput, ForwardedKey, Located, Search, Subject, former_input, has_former_key,
+    Caller, FormerHeader, FormerInput, ForwardedKey, Located, Search, Subject, former_header,
+    former_input, has_former_key,
 };
 use crate::service::policy::retry;
 use crate::service::redirect::RedirectSource;
@@ -62,7 +65,8 @@ impl Gateway {
         extent: Extent,
     ) -> Result<BodyFacts, Problem> {
         let memory = self.memory_before_admission(head, route).await;
-        let (limit, mut bytes) = (self.shared.settings.max_request_body.as_u64(), None);
+        let limit = self.body_limit(head, route.settings);
+        let mut bytes = None;
         if extent == Extent::FirstPart && body.size_hint().upper().is_none_or(|it| it > limit) {
             (bytes, *body) =
                 leading_operations(&head.headers, take(body), memory.for_new_work()).await?;
@@ -71,21 +75,26 @@ impl Gateway {
             Extent::Nothing => bytes = body.is_end_stream().then(Bytes::new),
             Extent::FirstMessage => {
                 let end = protobuf::first_message_end;
-                (bytes, *body) = peek::read(take(body), limit, memory.for_new_work(), end).await?;
+                (bytes, *body) =
+                    peek::read(take(body), limit, memory.for_request_body(0), end).await?;
             }
             Extent::WholeIfSmall if body.size_hint().lower() > limit => {}
             Extent::WholeIfSmall => {
                 (bytes, *body) =
-                    peek::read(take(body), limit, memory.for_new_work(), |_| None).await?;
+                    peek::read(take(body), limit, memory.for_request_body(0), |_| None).await?;
             }
             Extent::FirstPart if bytes.is_some() => {}
             Extent::FirstPart | Extent::Whole => {
-                let whole = buffer::read(take(body), limit, memory.for_new_work()).await?;
+                let reservation = memory.for_request_body(body.size_hint().lower());
+                let whole = buffer::read(take(body), limit, reservation).await?;
                 (bytes, *body) = (Some(whole.clone()), whole.into());
             }
         }
-        let reservation = memory.for_new_work();
-        parse_body(Buffered { extent, bytes, limit, reservation }, route, head).await
+        let parse = |limit| {
+            let reservation = memory.for_request_body(0);
+            parse_body(Buffered { extent, bytes: bytes.clone(), limit, reservation }, route, head)
+        };
+        decode_in_steps(&head.headers, bytes.as_ref().map_or(0, Bytes::len), limit, parse).await
     }
 
     /// The budget for the body of a request that may turn out to be unprotected.
@@ -159,31 +168,27 @@ impl Gateway {
         body: Body,
         route: &RouteMatch<'_>,
     ) -> Result<(bool, Body), Problem> {
-        let limit = self.shared.settings.max_request_body.as_u64();
-        let input = former_input(&self.shared.policy, &HttpRequest::of_head(head));
-        let Some(input) = input.filter(|_| body.size_hint().lower() <= limit) else {
-            return Ok((false, body));
+        let (policy, without_body) = (&self.shared.policy, HttpRequest::of_head(head));
+        let Some(input) = former_input(policy, &without_body) else { return Ok((false, body)) };
+        let header = former_header(policy, &without_body);
+        let limit = match header {
+            Some(FormerHeader::NeedsBody) => self.former_body_limit(),
+            _ => self.shared.settings.max_request_body.as_u64(),
         };
-        let memory = self.memory_before_admission(head, route).await;
-        // The client of a stream may wait for a response before it sends more.
-        let is_stream = body.size_hint().exact().is_none();
-        let is_framed = is_stream && RpcProtocol::of_body(&head.headers).is_some();
-        let reads_message = input == FormerInput::Protobuf;
-        let (content, body) = if reads_message && protobuf::may_be_stream(&head.headers) {
-            peek::read(body, limit, memory.for_new_work(), protobuf::first_message_end).await?
-        } else if input == FormerInput::Head || (is_framed && !reads_message) {
-            (Some(Bytes::new()), body)
-        } else {
-            let mut json = (is_stream && input == FormerInput::Json).then(JsonEnd::default);
-            peek::read(body, limit, memory.for_new_work(), |it| json.as_mut()?.find(it)).await?
+
+        // This gateway's limit says nothing about the gateway that took the first attempt.
+        let fits_no_gateway = body.size_hint().lower() > REQUEST_BODY_MAX.as_u64();
+        let (request, body) = self.read_former_input(head, body, route, input, limit).await?;
+        let request = match (request, header) {
+            (Some(request), _) => request,
+            (None, Some(FormerHeader::NamesRecord)) => without_body,
+            (None, Some(FormerHeader::NeedsBody)) if !fits_no_gateway => {
+                return Err(TooLarge { limit }.into());
+            }
+            (None, _) => return Ok((false, body)),
         };
-        // No request with a body over the limit has been protected.
-        let Some(content) = content else { return Ok((false, body)) };
-        let request = match self.decode(head, &content, &memory).await {
-            Err(problem) if problem.code() == Code::BodyTooLarge => return Ok((false, body)),
-            decoded => decoded?,
-        };
-        let (policy, bytes) = (Arc::clone(&self.shared.policy), request.content.body.len());
+
+        let (policy, bytes) = (Arc::clone(policy), request.content.body.len());
         let keyed =
             offload::run(bytes, move || has_former_key(&policy, &request).then_some(request));
         let Some(request) = keyed.await else { return Ok((false, body)) };
@@ -192,21 +197,65 @@ impl Gateway {
         Ok((search.locate_if(false, Subject::Request(request.into())).await?.is_some(), body))
     }
 
-    /// Decompresses the body.
+    /// As much of a request as the previous key schemes read, or `None` if that exceeds `limit`.
+    /// Also returns the unchanged body.
+    async fn read_former_input(
+        &self,
+        head: &Parts,
+        body: Body,
+        route: &RouteMatch<'_>,
+        input: FormerInput,
+        limit: u64,
+    ) -> Result<(Option<HttpRequest>, Body), Problem> {
+        // The client of a stream may wait for a response before it sends more.
+        let is_stream = body.size_hint().exact().is_none();
+        let is_framed = is_stream && RpcProtocol::of_body(&head.headers).is_some();
+        let reads_message = input == FormerInput::Protobuf;
+        if input == FormerInput::Head || (is_framed && !reads_message) {
+            return Ok((Some(HttpRequest::of_head(head)), body));
+        }
+        if body.size_hint().lower() > limit {
+            return Ok((None, body));
+        }
+
+        let memory = self.memory_before_admission(head, route).await;
+        let reservation = memory.for_request_body(body.size_hint().lower());
+        let (content, body) = if reads_message && protobuf::may_be_stream(&head.headers) {
+            peek::read(body, limit, reservation, protobuf::first_message_end).await?
+        } else {
+            let mut json = (is_stream && input == FormerInput::Json).then(JsonEnd::default);
+            peek::read(body, limit, reservation, |it| json.as_mut()?.find(it)).await?
+        };
+        let Some(content) = content else { return Ok((None, body)) };
+        match self.decode(head, &content, limit, &memory).await {
+            Err(problem) if problem.code() == Code::BodyTooLarge => Ok((None, body)),
+            decoded => Ok((Some(decoded?), body)),
+        }
+    }
+
+    /// Decompresses the body to at most `limit` bytes.
     pub(super) async fn decode(
         &self,
         head: &Parts,
         body: &Bytes,
+        limit: u64,
         memory: &BodyMemory,
     ) -> Result<HttpRequest, Problem> {
-        let limit = self.shared.settings.max_request_body.as_u64();
-        let request = HttpRequest::of_head(head);
-        let (body, reservation) = (body.clone(), memory.for_new_work());
         let is_encoded = head.headers.contains_key(http::header::CONTENT_ENCODING);
-        offload::run(if is_encoded { body.len() } else { 0 }, move || {
-            let content = Content::held(&request.headers, &body, limit, reservation)?;
-            Ok(HttpRequest { content, ..request })
-        })
-        .await
+        let decode = |limit: u64| {
+            // A few bytes can expand to an upload, which must not stall this thread.
+            let bytes = match is_encoded && !body.is_empty() {
+                true if limit > MEDIUM_BODY_BYTES => limit as usize,
+                true => body.len(),
+                false => 0,
+            };
+            let request = HttpRequest::of_head(head);
+            let (body, reservation) = (body.clone(), memory.for_request_body(0));
+            offload::run(bytes, move || {
+                let content = Content::held(&request.headers, &body, limit, reservation)?;
+                Ok(HttpRequest { content, ..request })
+            })
+        };
+        decode_in_steps(&head.headers, body.len(), limit, decode).await
     }
 }

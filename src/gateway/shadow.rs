@@ -146,11 +146,15 @@ impl<'a> Observer<'a> {
                 (copied.await.ok()?, Some(open))
             }
         };
-        let (policy, limit) =
-            (&gateway.shared.policy, gateway.shared.settings.max_request_body.as_u64());
-        let unbuffered =
-            open.or_else(|| (body.end == End::TooLarge).then(|| TooLarge { limit }.into()));
+        let policy = &gateway.shared.policy;
         let route = policy.matching_request(&head.method, head.uri.path(), &head.headers);
+
+        // Enforcement may accept more than was copied. Then only a declared length shows a refusal.
+        let limit = gateway.body_limit(head, route.settings);
+        let is_refused = body.end == End::TooLarge
+            && (limit == gateway.shared.settings.max_request_body.as_u64()
+                || declared_length(&head.headers).is_some_and(|length| length > limit));
+        let unbuffered = open.or_else(|| is_refused.then(|| TooLarge { limit }.into()));
         let advisor = gateway.advisor(&route, head);
         Some(Self { gateway, head, route, advisor, body, unbuffered })
     }
@@ -158,7 +162,7 @@ impl<'a> Observer<'a> {
     /// Counts the request's verdict, and records what its retries would meet.
     async fn run(self, reported: oneshot::Receiver<UpstreamOutcome>) {
         let evaluation = match (self.body.end, &self.unbuffered) {
-            (End::Failed | End::Abandoned, None) => Ok((Verdict::Unobserved, None)),
+            (End::Failed | End::Abandoned | End::TooLarge, None) => Ok((Verdict::Unobserved, None)),
             _ => self.evaluate().await,
         };
         if let Err(problem) = &evaluation {
@@ -201,7 +205,7 @@ impl<'a> Observer<'a> {
     fn advise_on(&self, refusal: &Problem) {
         self.advisor.refused(refusal, &self.head.headers);
         if refusal.code() == Code::BodyTooLarge {
-            let limit = self.gateway.shared.settings.max_request_body.as_u64();
+            let limit = self.gateway.body_limit(self.head, self.route.settings);
             self.advisor.too_large(declared_length(&self.head.headers), limit);
         }
     }
@@ -333,7 +337,8 @@ impl<'a> Observer<'a> {
         self.unbuffered.clone().map_or(Ok(()), Err)?;
         let holder = self.gateway.holder(caller, &self.route);
         let memory = self.gateway.shared.resources.memory.for_holder(holder);
-        self.gateway.decode(self.head, &self.body.bytes, &memory).await
+        let limit = self.gateway.body_limit(self.head, self.route.settings);
+        self.gateway.decode(self.head, &self.body.bytes, limit, &memory).await
     }
 
     async fn locate(&self, caller: &Identity, is_former: bool) -> Result<Option<Located>, Problem> {

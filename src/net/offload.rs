@@ -14,10 +14,26 @@ use tokio::task::spawn_blocking;
 /// Offload threshold. At this size, parsing costs several times as much as the thread switch.
 const BYTES_MIN: usize = 32 * 1024;
 
+/// Above this size, a body takes long enough to delay the work that queues behind it.
+const LARGE_BYTES: usize = 1 << 20;
+
+/// Large bodies wait here first, so that only a few stand before a smaller one in [`PERMITS`].
+/// This also bounds the memory that parsing takes.
+static LARGE_PERMITS: Semaphore = Semaphore::const_new(1);
+
 /// Limits offloaded work to half of the cores, leaving the rest for the shards.
-static PERMITS: LazyLock<Semaphore> = LazyLock::new(|| {
-    Semaphore::new(available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)))
-});
+static PERMITS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(threads()));
+
+fn threads() -> usize {
+    available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))
+}
+
+/// Lets up to `count` large bodies be processed at once, on at most half of the threads. One always
+/// may. Call this when the process starts.
+pub(crate) fn allow_large_bodies(count: u64) {
+    let count = threads().div_ceil(2).min(count as usize);
+    LARGE_PERMITS.add_permits(count.saturating_sub(LARGE_PERMITS.available_permits()));
+}
 
 /// Runs `work` inline, or on a blocking thread if the body size `bytes` reaches the threshold.
 ///
@@ -36,10 +52,14 @@ async fn run_queued<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
+    let large_permit = match bytes > LARGE_BYTES {
+        true => Some(LARGE_PERMITS.acquire().await.expect("the semaphore is never closed")),
+        false => None,
+    };
     let permit = PERMITS.acquire().await.expect("the semaphore is never closed");
-    // The work outlives a cancelled request, so it must own the permit.
+    // The work outlives a cancelled request, so it must own the permits.
     let work = move || {
-        let _permit = permit;
+        let _permits = (permit, large_permit);
         work()
     };
     run_unqueued(bytes, work).await
@@ -63,7 +83,12 @@ pub(crate) async fn run_unqueued<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
     use std::thread;
+    use std::time::Duration;
+
+    use futures_util::future::join_all;
 
     use super::*;
 
@@ -72,6 +97,26 @@ mod tests {
         let here = thread::current().id();
         assert_eq!(run(BYTES_MIN - 1, || thread::current().id()).await, here);
         assert_ne!(run(BYTES_MIN, || thread::current().id()).await, here);
+    }
+
+    #[tokio::test]
+    async fn smaller_body_overtakes_a_queue_of_large_ones() {
+        const LARGE_COUNT: usize = 64;
+        let finished = Arc::new(AtomicUsize::new(0));
+        let count = || {
+            let finished = Arc::clone(&finished);
+            move || finished.fetch_add(1, Ordering::SeqCst)
+        };
+        let large = (0..LARGE_COUNT).map(|_| {
+            let count = count();
+            run(LARGE_BYTES + 1, move || {
+                #[expect(clippy::disallowed_methods, reason = "stands for the time of parsing")]
+                thread::sleep(Duration::from_millis(2));
+                count()
+            })
+        });
+        let (_, overtaken_by) = tokio::join!(biased; join_all(large), run(BYTES_MIN, count()));
+        assert!(overtaken_by < LARGE_COUNT / 2, "{overtaken_by}");
     }
 
     #[tokio::test]

@@ -7,10 +7,10 @@ use bytesize::ByteSize;
 
 use super::cgroup;
 use crate::admission::{BodyMemory, CODE_BYTES, Headroom, Meter, usage};
-use crate::config::process::least_body_memory;
+use crate::config::process::{KEYED_BODY, least_body_memory};
 use crate::config::{GatewaySettings, RuntimeSettings};
 use crate::net::listener::CONNECTIONS_MAX;
-use crate::net::read_buffers;
+use crate::net::{offload, read_buffers};
 
 /// The smallest limit that the defaults can follow.
 const LIMIT_MIN: ByteSize = ByteSize::mib(128);
@@ -22,6 +22,14 @@ const BYTES_PER_CONNECTION: u64 = 112 << 10;
 /// The same for each execution slot, of which there are therefore fewer than connections.
 const BYTES_PER_EXECUTION: u64 = 128 << 10;
 
+/// The budget must hold this many of the largest bodies, so that a few uploads can run at once in
+/// the part of it that they may use.
+const LARGEST_BODIES: u64 = 8;
+
+/// Parsing a body takes up to five times its size, outside the budget, and may use a quarter of
+/// the memory.
+const MEMORY_PER_PARSED_BYTE: u64 = 5 * 4;
+
 /// What the edge of a process may use.
 #[derive(Clone)]
 pub(crate) struct MemoryPlan {
@@ -29,6 +37,10 @@ pub(crate) struct MemoryPlan {
     /// The most connections of each listener.
     pub(super) connections: usize,
     pub(super) executions: usize,
+    /// The largest body that the process can hold and parse.
+    pub(super) largest_body: ByteSize,
+    /// How many bytes of large bodies it can parse at once.
+    parsed_bytes: u64,
 }
 
 impl MemoryPlan {
@@ -38,21 +50,36 @@ impl MemoryPlan {
         block_cache: Option<ByteSize>,
         runtime: &RuntimeSettings,
     ) -> Self {
-        let demands = Demands {
-            bodies: runtime.resources.body_memory,
-            block_cache,
-            max_request_body: gateway.map(|gateway| gateway.max_request_body),
-        };
-
+        let demands = Demands::of(gateway, block_cache, runtime);
         let limits = [cgroup::memory_limit(), runtime.resources.memory_limit];
         let plan = match limits.into_iter().flatten().min() {
             Some(limit) => Self::under_limit(limit, &demands),
             None => Self::on_machine(ByteSize::b(cluster::total_memory()), &demands),
         };
 
+        if let Some(gateway) = gateway {
+            let limit = gateway.clone().fitted_to(plan.largest_body).max_keyed_body;
+            offload::allow_large_bodies(plan.parsed_bytes / limit.as_u64().max(1));
+            if limit < gateway.max_keyed_body {
+                tracing::info!(%limit, "lowered the default of max_request_body to fit the memory");
+            }
+        }
+
         let bodies = plan.bodies.clone();
         usage::publish(move || bodies.usage());
         plan
+    }
+
+    /// The largest body that the settings allow for, whatever machine they will run on.
+    pub(crate) fn largest_body_by_settings(
+        block_cache: Option<ByteSize>,
+        runtime: &RuntimeSettings,
+    ) -> ByteSize {
+        let demands = Demands::of(None, block_cache, runtime);
+        match runtime.resources.memory_limit {
+            Some(limit) => largest_body(demands.bodies_within(limit), demands.parsed_bytes(limit)),
+            None => demands.bodies.map_or(KEYED_BODY, |bodies| largest_body(bodies, u64::MAX)),
+        }
     }
 
     /// Other programs may need the machine too, so the process plans for half of it. The measured
@@ -61,10 +88,13 @@ impl MemoryPlan {
         let bodies = demands.bodies.unwrap_or(generous_budget(memory));
         let headroom = Headroom::new(memory.as_u64(), false, Meter::new(None));
         let half = memory.as_u64() / 2;
+        let parsed_bytes = demands.parsed_bytes(ByteSize::b(half));
         Self {
             bodies: BodyMemory::new(bodies).within(headroom),
             connections: CONNECTIONS_MAX.max((half / BYTES_PER_CONNECTION) as usize),
             executions: (half / BYTES_PER_EXECUTION) as usize,
+            largest_body: largest_body(bodies, parsed_bytes),
+            parsed_bytes,
         }
     }
 
@@ -83,10 +113,13 @@ impl MemoryPlan {
 
         let meter = Meter::new(cgroup::memory_stats());
         let headroom = Headroom::new(limit.as_u64(), demands.bodies.is_none(), meter);
+        let parsed_bytes = demands.parsed_bytes(limit);
         Self {
             bodies: BodyMemory::new(bodies).within(headroom),
             connections: (limit.as_u64() / BYTES_PER_CONNECTION) as usize,
             executions: (limit.as_u64() / BYTES_PER_EXECUTION) as usize,
+            largest_body: largest_body(bodies, parsed_bytes),
+            parsed_bytes,
         }
     }
 }
@@ -95,6 +128,12 @@ impl MemoryPlan {
 /// much of it. If all do, the bodies and their copies take half of the memory.
 fn generous_budget(memory: ByteSize) -> ByteSize {
     BodyMemory::DEFAULT.max(ByteSize::b(memory.as_u64() / 4))
+}
+
+/// Whole mebibytes, because clients are told this limit.
+fn largest_body(budget: ByteSize, parsed_bytes: u64) -> ByteSize {
+    let bytes = parsed_bytes.min(budget.as_u64() / LARGEST_BODIES);
+    ByteSize::mib(bytes / bytesize::MIB)
 }
 
 /// The settings that take precedence over the limit.
@@ -106,9 +145,25 @@ struct Demands {
 }
 
 impl Demands {
+    fn of(
+        gateway: Option<&GatewaySettings>,
+        block_cache: Option<ByteSize>,
+        runtime: &RuntimeSettings,
+    ) -> Self {
+        Self {
+            bodies: runtime.resources.body_memory,
+            block_cache,
+            max_request_body: gateway.map(|gateway| gateway.max_request_body),
+        }
+    }
+
     /// What `limit` leaves beside the code and a configured cache.
     fn available(&self, limit: ByteSize) -> u64 {
         limit.as_u64().saturating_sub(CODE_BYTES + self.block_cache.unwrap_or_default().as_u64())
+    }
+
+    fn parsed_bytes(&self, limit: ByteSize) -> u64 {
+        self.available(limit) / MEMORY_PER_PARSED_BYTE
     }
 
     fn bodies_within(&self, limit: ByteSize) -> ByteSize {

@@ -240,6 +240,7 @@ impl HostedGateway {
         context: &ProcessContext,
     ) -> Result<Self, ServerError> {
         let ProcessContext { folder, memory, limits, edge, gateway_serves, .. } = context.clone();
+        let settings = settings.fitted_to(memory.largest_body);
         if let Ok(address) = listener.listener.local_addr() {
             details::name_gateway(address, client.status().id.map(|id| id.0), &settings.region);
         }

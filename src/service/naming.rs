@@ -32,7 +32,9 @@ pub(crate) use path_variant::PathVariant;
 pub(crate) use record::{ForwardedKey, NamedRecord, Subject};
 use record::{Identified, RequestKey};
 pub(crate) use schemes::ClusterPolicy;
-pub(crate) use unprotected::{FormerInput, former_input, has_former_key};
+pub(crate) use unprotected::{
+    FormerHeader, FormerInput, former_header, former_input, has_former_key,
+};
 
 use crate::config::{Mode, RouteMatch};
 use crate::net::offload;

@@ -41,6 +41,10 @@ impl PublishedTerms {
             let limit = wording::size(bytes);
             page += &format!("\nThe body of a request with a key is limited to {limit}.\n");
         }
+        if let Some(bytes) = self.max_searched_body_bytes {
+            let limit = wording::size(bytes);
+            page += &format!("If the request has no key header, the limit is {limit}.\n");
+        }
 
         let groups = self.groups();
         if let Some((common, others)) = groups.split_first() {

@@ -63,7 +63,12 @@ fn policy(text: &str) -> Policy {
 }
 
 fn limits() -> Limits {
-    Limits { max_request_body: ByteSize::mib(2), answers_from: ResponseSource::Proxy }
+    let written = ByteSize::mib(2);
+    Limits {
+        max_request_body: written,
+        max_keyed_body: written,
+        answers_from: ResponseSource::Proxy,
+    }
 }
 
 fn operation(name: &str) -> Value {

@@ -22,6 +22,7 @@ pub(crate) mod stored_errors;
 pub(crate) mod streams;
 mod surrogates;
 pub(crate) mod transparency;
+mod uploads;
 pub(crate) mod upstream_cors;
 pub(crate) mod upstreams;
 pub(crate) mod websockets;

@@ -85,6 +85,7 @@ impl TemporaryCluster {
         let mut settings = gateway_settings(address, upstream)?;
         settings.answers_from = source;
         settings.max_request_body = bytesize::ByteSize::b(BODY_BYTES_MAX as u64);
+        settings.max_keyed_body = settings.max_request_body;
         let gateway = TemporaryGateway { address, runtime: Some(http_runtime(1)?) };
         let hosted = {
             let _entered = gateway.runtime.as_ref().map(Runtime::enter);

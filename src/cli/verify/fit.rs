@@ -10,10 +10,11 @@ use super::{advice, body};
 use crate::advice::ledger::{Advice, Ledger};
 use crate::advice::{Advisor, Entry, Symptom, is_json_rpc, probed};
 use crate::cli::CliError;
-use crate::cli::dev::REQUEST_BODY_MAX;
+use crate::config::process::{KEYED_BODY, REQUEST_BODY};
 use crate::net::json_rpc::with_members;
 use crate::net::raw_json;
 use crate::protocols::Protocol;
+use crate::service::naming::key::brings_key;
 
 impl Rig<'_> {
     /// Adds the gateway's advice for the `wanted` symptoms, unless the report has it already.
@@ -45,10 +46,12 @@ impl Rig<'_> {
             return;
         };
         let bytes = body.len() as u64;
-        if bytes > REQUEST_BODY_MAX.as_u64() {
-            let policy = &self.cluster.policy;
-            let route = policy.matching_request(&head.method, head.uri.path(), &head.headers);
-            Advisor::new(policy, &route, &head).too_large(Some(bytes), REQUEST_BODY_MAX.as_u64());
+        let policy = &self.cluster.policy;
+        let route = policy.matching_request(&head.method, head.uri.path(), &head.headers);
+        let limit =
+            if brings_key(&head.headers, route.settings) { KEYED_BODY } else { REQUEST_BODY };
+        if bytes > limit.as_u64() {
+            Advisor::new(policy, &route, &head).too_large(Some(bytes), limit.as_u64());
         }
     }
 }

@@ -120,8 +120,9 @@ impl Gateway {
         let holder = self.holder(&identity, &route);
         let memory = self.shared.resources.memory.for_holder(holder.clone());
         let body = original.body.clone().into();
+        let limit = self.body_limit(head, route.settings);
         let (body, slot, reservation) =
-            self.reserve(&holder, &memory, body, route.settings).await?;
+            self.reserve(&holder, &memory, body, limit, route.settings).await?;
         let context = Context::without_client(&route, &original.client);
         let mut located = self.locate(head, &body, context, &identity, &memory).await?;
         if store.stored_name(&located.record.name)? != *name {

@@ -97,6 +97,7 @@ impl Served {
             region: "here".into(),
             answers_from: ResponseSource::Application,
             max_request_body: ByteSize::kib(64),
+            max_keyed_body: ByteSize::kib(64),
             finish_within: Duration::ZERO,
             tls: None,
         };

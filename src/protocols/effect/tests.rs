@@ -394,7 +394,8 @@ fn problem_body_without_its_header_can_block_a_key_but_not_release_it() {
 fn published_terms_show_the_rules_that_take_effect() {
     use serde_json::json;
     let replay = |settings: &str, answers_from| {
-        let limits = Limits { max_request_body: bytesize::ByteSize::mib(1), answers_from };
+        let size = bytesize::ByteSize::mib(1);
+        let limits = Limits { max_request_body: size, max_keyed_body: size, answers_from };
         let terms = PublishedTerms::of(&policy(settings), Some(limits)).to_json();
         terms["operations"][0]["replay"].clone()
     };

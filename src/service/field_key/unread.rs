@@ -33,7 +33,7 @@ impl UnreadKey {
         Self { detail: detail.into(), is_refused: settings.money || settings.required }
     }
 
-    /// For a body over `limit`. A key header would not help, because the same limit then applies.
+    /// For a body over `limit`. A key header may not help, because a written limit covers it too.
     pub(crate) fn too_large(settings: &OperationSettings, limit: u64) -> Self {
         let detail = format!(
             "a body over {limit} bytes cannot be searched for a key; send a smaller one, or raise \

@@ -56,6 +56,32 @@ pub(crate) fn former_input(policy: &ClusterPolicy, request: &HttpRequest) -> Opt
     inputs.max()
 }
 
+/// What a key header shows about a former record, when the body is too large to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FormerHeader {
+    /// The head is enough to find the record.
+    NamesRecord,
+    /// The body may hold a part of the record's name.
+    NeedsBody,
+}
+
+/// `None` if `request` has no key header of a previous key scheme.
+pub(crate) fn former_header(policy: &ClusterPolicy, request: &HttpRequest) -> Option<FormerHeader> {
+    let headers = &request.headers;
+    let keyed = protecting(policy, request).filter(|route| brings_key(headers, route.settings));
+    let findings = keyed.map(|RouteMatch { settings, .. }| {
+        // A key field must agree with the operation's own header, but overrides the fallback one.
+        let has_own_header = settings.headers.iter().any(|name| headers.contains_key(name));
+        let key_fields = settings.keys.client.iter().filter(|_| !has_own_header);
+        let mut parts = key_fields.chain(&settings.keys.natural).chain(&settings.scope_by);
+        match parts.all(|part| input(part, settings, request) == FormerInput::Head) {
+            true => FormerHeader::NamesRecord,
+            false => FormerHeader::NeedsBody,
+        }
+    });
+    findings.max()
+}
+
 /// Whether a previous key scheme finds a key in `request`, whoever sent it.
 pub(crate) fn has_former_key(policy: &ClusterPolicy, request: &HttpRequest) -> bool {
     let subject = Subject::Request(request.clone().into()).parsing_once();

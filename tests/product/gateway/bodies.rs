@@ -171,9 +171,9 @@ fn framing_of_a_body_does_not_matter_and_its_limit_does() {
 
         let executed = upstream.ledger().len();
         let key = fresh_key();
-        let announced = post_raw(&cluster, &key, "content-length: 1048577\r\n", b"").await;
-        let mut streamed = b"100001\r\n".to_vec();
-        streamed.resize(streamed.len() + 0x10_0001, b'x');
+        let announced = post_raw(&cluster, &key, "content-length: 16777217\r\n", b"").await;
+        let mut streamed = b"1000001\r\n".to_vec();
+        streamed.resize(streamed.len() + 0x100_0001, b'x');
         let hidden = post_raw(&cluster, &key, "transfer-encoding: chunked\r\n", &streamed).await;
         for response in [announced, hidden] {
             let said = (response.status.as_u16(), response.code());

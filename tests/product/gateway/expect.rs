@@ -67,7 +67,7 @@ fn head_decides_whether_the_body_is_wanted() {
             ("idempotency-key: k\r\n".to_owned(), BODY.len(), 401, "unauthenticated"),
             (format!("{bearer}idempotency-key: a b\r\n"), BODY.len(), 400, "key-malformed"),
             (format!("{bearer}idempotency-key:\r\n"), BODY.len(), 400, "key-malformed"),
-            (format!("{bearer}idempotency-key: k\r\n"), 2 << 20, 413, "body-too-large"),
+            (format!("{bearer}idempotency-key: k\r\n"), 17 << 20, 413, "body-too-large"),
         ];
         for (lines, length, status, code) in refused {
             let exchange = send_request(&cluster, &lines, length, true).await;

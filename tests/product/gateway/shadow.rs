@@ -74,7 +74,7 @@ fn shadow_mode_passes_everything_and_counts_verdicts() {
             assert_passed(&keyless.unwrap());
         }
         // Shadow mode does not enforce the body limit of protected requests.
-        let large = order.clone().body(&format!("\"{}\"", "x".repeat(2 << 20)));
+        let large = order.clone().body(&format!("\"{}\"", "x".repeat(16 << 20)));
         assert_passed(&large.try_post(gateway).await.unwrap());
         let wanted = [
             ("new", 1),
