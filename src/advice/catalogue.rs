@@ -111,7 +111,8 @@ fn large_request(limit: u64, bytes: u64) -> Entry {
             "Do your own clients send such bodies, and do the gateways have the memory to hold \
              them? If so, restart each one with --set gateway.max_request_body={size}."
         ),
-        condition: "That setting belongs to the node's configuration file, and not to the policy."
+        condition: "That setting belongs to the node's configuration file, and not to the policy. \
+            It also replaces the higher default for requests with a key header."
             .into(),
         ..Entry::default()
     }
