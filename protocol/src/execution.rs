@@ -41,6 +41,7 @@ mod tests;
 pub use action::{Action, ClientResponse, UnknownCause};
 pub use claiming::{CLAIM_TIMEOUT, COPIES_MAX, COPY_PAUSE_MAX, ELECTION_TIMEOUT, ROUNDS_MAX};
 pub use event::{Disposition, Event, Failure, RecordAt, Upstream};
+pub use listening::LISTEN_FOR;
 pub use renewal::HEARTBEAT;
 pub use retry::{BACKOFF_FIRST, BACKOFF_MAX};
 

@@ -20,14 +20,17 @@
 //!   keys.
 //! - Release a held key, or a fence of an earlier restore epoch, only by a lookup that finds every
 //!   generation. *Prevents:* the key executed in a generation that the backup lacks.
+//! - If a holder that would have waited for a late response has let its lease lapse, count misses
+//!   as if it had waited. *Prevents:* the gateway dies while the API has the request in a queue.
 
 mod attribution;
 
 pub use self::attribution::{Attribution, Hit, SearchedKey};
 use crate::ReleaseEvidence;
+use crate::cause::Cause;
 use crate::command::{ShardPosition, Verdict};
-use crate::lease::Fence;
-use crate::record::{Generation, State};
+use crate::lease::{DRAIN_MARGIN, Fence};
+use crate::record::{Generation, OnUnknown, State};
 use crate::response::StoredResponse;
 use crate::time::{Millis, Timestamp};
 
@@ -58,6 +61,28 @@ pub struct ReleasePolicy {
     pub after: Millis,
     /// How many consecutive lookups after that, one drain period apart, must find nothing.
     pub confirmations: u32,
+}
+
+impl ReleasePolicy {
+    /// The policy for a `generation` whose holder waits up to `span` for a late response.
+    ///
+    /// A holder records that wait only when its request times out. If it dies sooner, the record
+    /// has the usual drain period, although the API may take just as long to run the request.
+    #[must_use]
+    pub fn for_listening_holder(self, generation: &Generation, span: Millis) -> Self {
+        let fails_closed =
+            generation.terms.on_unknown == OnUnknown::FailClosed && generation.journal.is_none();
+        // A holder that was only cut off may have recorded its wait after the lease had lapsed.
+        let is_silent =
+            generation.cause() == Cause::LeaseExpired && generation.listens_until().is_none();
+        if !(fails_closed && is_silent) {
+            return self;
+        }
+
+        let drain = generation.usual_drain();
+        let overtime = span.plus(DRAIN_MARGIN).minus(drain);
+        Self { after: self.after.max(drain).plus(overtime), ..self }
+    }
 }
 
 /// The progress of reconciling one fence of a record.

@@ -114,6 +114,7 @@ every_rule_holds_in! {
     late_responses_with_lost_replies: LISTEN_LOSS,
     late_responses_with_skewed_clocks: LISTEN_SKEW,
     late_responses_with_a_reconciler: LISTEN_RECONCILE,
+    late_responses_with_a_crash_and_a_queue: LISTEN_CRASH,
     late_responses_with_a_restore: LISTEN_RESTORE,
     early_responses_with_crashes: EARLY,
     early_responses_with_an_operator: EARLY_OPERATOR,
@@ -159,4 +160,5 @@ the_model_finds! {
     an_unknown_outcome_that_expires_before_its_retention: ExpiresUnretained,
     a_record_that_does_not_know_that_its_gateway_listens: ListensUnrecorded,
     a_gateway_that_listens_on_after_its_cluster_is_lost: ListensPastRestore,
+    a_release_while_the_request_of_a_dead_gateway_is_queued: IgnoresLostListener,
 }

@@ -25,6 +25,9 @@ use super::action::UnknownCause;
 use super::deciding::{Decision, OpenUpstream};
 use super::{Action, Execution, Phase};
 
+/// How long after its claim a gateway still awaits a payment's response.
+pub const LISTEN_FOR: Millis = Millis::from_secs(10 * 60);
+
 /// The state of an execution that may wait for a late response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Listening {

@@ -66,6 +66,9 @@ impl World {
                 && !request.executed
             {
                 moments.add(request.sent_at + config.max_execution);
+                if let Some(until) = request.queued_until {
+                    moments.add(until);
+                }
             }
         }
     }
@@ -94,6 +97,9 @@ impl World {
             let longest = generation.terms.max_execution.plus(generation.lease);
             at(generation.granted_at.plus(longest).plus(DRAIN_MARGIN));
             at(generation.drained_at());
+            if let Some(span) = config.listens_for.filter(|_| config.queues) {
+                at(generation.granted_at.plus(Millis::new(span)).plus(DRAIN_MARGIN));
+            }
             if let Some(progress) = self.reconciliation() {
                 at(progress.due_at());
             }

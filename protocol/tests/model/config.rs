@@ -30,6 +30,9 @@ pub(crate) struct Config {
     /// For how long gateways wait for a late response, in milliseconds. Its request may execute
     /// until they hang up.
     pub(crate) listens_for: Option<u64>,
+    /// Whether such a request may execute for that long even if its gateway is gone. Only the
+    /// reconciler allows for that, so such a run has no operator.
+    pub(crate) queues: bool,
     /// Whether a gateway may start with the current shard position.
     pub(crate) warm: bool,
     /// How many requests to the shard may time out.
@@ -84,6 +87,7 @@ impl Config {
         expires: false,
         early: false,
         listens_for: None,
+        queues: false,
         warm: true,
         losses: 0,
         refusals: 0,

@@ -180,8 +180,17 @@ impl World {
         let Some(Connecting { fence, .. }) = self.gateways[gateway].connecting.take() else {
             return;
         };
-        let request =
-            Request { fence, sent_at: self.now, executed: false, connected: true, delayed: false };
+        // The wait for a late response counts from the first copy of the claim.
+        let claimed_at = self.gateways[gateway].copies.map_or(self.now, |(first, _)| first);
+        let queued_for = config.listens_for.filter(|_| config.queues);
+        let request = Request {
+            fence,
+            sent_at: self.now,
+            queued_until: queued_for.map(|span| claimed_at + span),
+            executed: false,
+            connected: true,
+            delayed: false,
+        };
         self.gateways[gateway].request = Some(request);
         self.witness.bytes_left(fence);
         if self.gateways[gateway].result == Some(ClientResult::NotRun) {
@@ -254,6 +263,6 @@ impl World {
     /// Whether `generation` is current and was created by `request`.
     fn is_present(&self, generation: Fence, request: Fingerprint) -> bool {
         live(self.shard.record.as_ref())
-            .is_some_and(|present| present.id == generation && present.print == request.into())
+            .is_some_and(|present| present.id == generation && present.print.fingerprint == request)
     }
 }

@@ -94,6 +94,7 @@ impl Goal {
             OperatorCompleted,
             Reconciled,
             RanAfterRelease,
+            ReleasedAfterCrash,
             Absent,
             Renewed,
             StaysShut,

@@ -88,6 +88,8 @@ pub(crate) struct Request {
     pub(crate) fence: Fence,
     /// When it was sent, in true time.
     pub(crate) sent_at: u64,
+    /// Until when the upstream's queue may hold it, in true time, whether or not the gateway waits.
+    pub(crate) queued_until: Option<u64>,
     /// Whether the upstream has executed it.
     pub(crate) executed: bool,
     /// Whether the gateway is still waiting for the response.

@@ -48,6 +48,8 @@ pub(crate) enum Goal {
     RanAfterExpiry,
     /// A response completes its key after the usual drain period.
     CompletedInOvertime,
+    /// The key of a gateway that has crashed is released.
+    ReleasedAfterCrash,
 }
 
 impl Goal {
@@ -68,6 +70,7 @@ impl Goal {
             Self::OperatorCompleted => "reach: an operator's outcome that a client is told",
             Self::RanAfterExpiry => "reach: a key that runs after its unknown outcome has expired",
             Self::CompletedInOvertime => "reach: a response after the usual drain period",
+            Self::ReleasedAfterCrash => "reach: a release after a crash",
             Self::Reconciled => "reach: an outcome stored by the reconciler",
             Self::RanAfterRelease => "reach: a retry that completes after a release",
             Self::Absent => "reach: a key that is absent again",
@@ -118,6 +121,9 @@ impl Goal {
                 }
                 _ => false,
             }),
+            Self::ReleasedAfterCrash => {
+                any(|gateway| gateway.stage == Stage::Crashed) && world.witness.any_released()
+            }
             Self::Absent => world.shard.record.is_none() && world.shard.grants > 0,
             Self::Renewed => record.is_some_and(|record| match record.state {
                 State::InFlight { lease_until } => {

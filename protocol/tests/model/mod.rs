@@ -56,6 +56,7 @@
 //! | `EarlyWithTakeover` | every completion counts as an early response | P2 early response |
 //! | `ListensUnrecorded` | a listen arrives as a plain unknown outcome | P5 drained |
 //! | `ListensPastRestore` | the same, but only at a restored shard | P5 drained |
+//! | `IgnoresLostListener` | the reconciler keeps its usual release policy | P5 drained |
 //!
 //! Some rules are masked by others or need too many gateways, so only the table test and the
 //! scenarios cover them:

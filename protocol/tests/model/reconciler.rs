@@ -41,8 +41,13 @@ impl World {
 
     pub(crate) fn look_up(&mut self, config: &Config, fails: bool) {
         let Some(mut progress) = self.reconciliation() else { return };
-        let Some(drained_at) = live(self.shard.record.as_ref()).map(|it| it.drained_at()) else {
-            return;
+        let Some(record) = live(self.shard.record.as_ref()) else { return };
+        let drained_at = record.drained_at();
+        let release = match config.listens_for {
+            Some(span) if !config.breaks(Variant::IgnoresLostListener) => {
+                RELEASE.for_listening_holder(record, Millis::new(span))
+            }
+            _ => RELEASE,
         };
         self.left.lookups -= 1;
         self.enter_log(config);
@@ -57,7 +62,7 @@ impl World {
             (false, 0) => Finding::NotFound,
             (false, _) => Finding::Found(response(OPERATOR_STATUS, 1)),
         };
-        let verdict = progress.observe(read, finding, Some(RELEASE));
+        let verdict = progress.observe(read, finding, Some(release));
         self.reconciler = (self.left.lookups > 0).then_some(progress);
         let Some(verdict) = verdict else { return };
         let request = ShardRequest::Command(Command::Resolve {

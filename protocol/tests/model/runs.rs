@@ -206,6 +206,17 @@ pub(crate) const LISTEN_SKEW: Config =
 pub(crate) const LISTEN_RECONCILE: Config =
     Config { name: "listen, reconcile", verdicts: 0, lookups: 3, ..LISTEN };
 
+/// A gateway crashes while the upstream has its request in a queue, which outlasts two misses.
+pub(crate) const LISTEN_CRASH: Config = Config {
+    name: "listen, crash",
+    listens_for: Some(11_000),
+    queues: true,
+    crashes: 1,
+    lookups: 2,
+    goals: &[Goal::Reconciled, Goal::ReleasedAfterCrash],
+    ..LISTEN_RECONCILE
+};
+
 /// A gateway listens for longer than its shard exists.
 pub(crate) const LISTEN_RESTORE: Config =
     Config { name: "listen, restore", listens_for: Some(7_000), restores: 1, ..LISTEN };
@@ -290,6 +301,9 @@ pub(crate) fn injected(variant: Variant) -> (Rule, Config) {
         Variant::ListensUnrecorded => (Rule::ReleasedIsDrained, Config { goals: &[], ..LISTEN }),
         Variant::ListensPastRestore => {
             (Rule::ReleasedIsDrained, Config { goals: &[], ..LISTEN_RESTORE })
+        }
+        Variant::IgnoresLostListener => {
+            (Rule::ReleasedIsDrained, Config { goals: &[], ..LISTEN_CRASH })
         }
         Variant::InUseIsFinal => (Rule::RealOutcome, takeover),
         Variant::EarlyWithTakeover => (Rule::EarlyResponseHolds, takeover),

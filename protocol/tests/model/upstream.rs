@@ -22,7 +22,9 @@ impl World {
     pub(crate) fn is_in_flight(&self, config: &Config, gateway: usize) -> bool {
         self.gateways[gateway].request.is_some_and(|request| {
             let is_awaited = config.listens_for.is_some() && request.connected;
-            !request.executed && (is_awaited || self.now <= request.sent_at + config.max_execution)
+            let is_queued = request.queued_until.is_some_and(|until| self.now <= until);
+            let is_recent = self.now <= request.sent_at + config.max_execution;
+            !request.executed && (is_awaited || is_queued || is_recent)
         })
     }
 
@@ -72,10 +74,11 @@ impl World {
         self.tell(config, gateway, Event::Upstream(news));
     }
 
-    /// Drops the connection. A request in flight may still execute.
+    /// Drops the connection and empties the queue. A request in flight may still execute.
     pub(crate) fn break_connection(&mut self, config: &Config, gateway: usize) {
         if let Some(request) = &mut self.gateways[gateway].request {
             request.connected = false;
+            request.queued_until = None;
         }
         self.tell(config, gateway, Event::Upstream(Upstream::Broken));
     }

@@ -73,11 +73,14 @@ pub(crate) enum Variant {
     ListensUnrecorded,
     /// A gateway that waits for a late response trusts the acknowledgement of a lost cluster.
     ListensPastRestore,
+    /// The reconciler waits only the usual drain period for a gateway that has died before it could
+    /// record its wait for a late response.
+    IgnoresLostListener,
 }
 
 impl Variant {
     /// Every variant.
-    pub(crate) const ALL: [Self; 35] = [
+    pub(crate) const ALL: [Self; 36] = [
         Self::NoMemory,
         Self::GrantedAttemptsOnly,
         Self::TimeToLiveOnly,
@@ -113,5 +116,6 @@ impl Variant {
         Self::ExpiresUnretained,
         Self::ListensUnrecorded,
         Self::ListensPastRestore,
+        Self::IgnoresLostListener,
     ];
 }

@@ -10,7 +10,7 @@ use protocol::record::Record;
 use protocol::response::{StoredBody, StoredResponse};
 use protocol::scope::RecordName;
 use protocol::time::{Millis, Timestamp};
-use protocol::{Fingerprint, ShardPosition};
+use protocol::{Fingerprint, RequestDigest, ShardPosition};
 
 use super::config::Config;
 use super::gateway::{Gateway, Knowing};
@@ -194,13 +194,18 @@ impl World {
             if knowing.warm { (self.shard.epoch, self.shard.index) } else { (0, 0) };
         let leader = config.leaders[self.shard.leader];
         let time = stamp(self.now, leader + knowing.estimate);
+        let mut print = RequestDigest::from(fingerprint(config.requests[gateway]));
+        if config.queues {
+            // Only a record with details has a cause. Other runs would just gain states from it.
+            print.set_details(vec![1]).expect("one byte fits");
+        }
         Claim {
             naming: 0,
             operation: None,
             name: name(),
             holder: holder(gateway),
             seen: ShardPosition { epoch, index, time },
-            print: fingerprint(config.requests[gateway]).into(),
+            print,
             search_terms: Vec::new(),
             provisional: false,
             quarantine: None,

@@ -1,14 +1,10 @@
 //! The driver's part in waiting for a late response: it keeps that wait from costing anybody else.
 
 use cluster::features::LATE_RESPONSES;
-use protocol::Millis;
 use protocol::execution::resend::{Input, Resender};
-use protocol::execution::{Event, Upstream};
+use protocol::execution::{Event, LISTEN_FOR, Upstream};
 
 use super::{Driver, Job};
-
-/// How long after its claim a payment's response is still awaited.
-const LISTEN_FOR: Millis = Millis::from_secs(10 * 60);
 
 impl Job {
     pub(super) fn allow_late_response(&mut self, resender: &mut Resender) {

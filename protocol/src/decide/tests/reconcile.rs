@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::ReleaseEvidence;
+use crate::cause::Cause;
 use crate::reconcile::Finding::{Inconclusive, NotFound};
 use crate::reconcile::{Finding, Reconciliation, ReleasePolicy};
 
@@ -20,6 +21,47 @@ fn released_at(findings: &[Finding], after_secs: Option<u64>, epoch: u8) -> Opti
         (verdict == Some(Verdict::Released(ReleaseEvidence::Lookup)))
             .then(|| read.time.as_millis() / 1000)
     })
+}
+
+/// The second at which three misses release a key whose holder would listen for ten minutes.
+fn listener_released_at(generation: &Generation, after_secs: u64) -> u64 {
+    let policy = ReleasePolicy { after: Millis::from_secs(after_secs), confirmations: 3 };
+    let policy = policy.for_listening_holder(generation, Millis::from_secs(600));
+    let mut progress = Reconciliation::new(generation);
+    let released_at = (0..50).find_map(|_| {
+        let read = ShardPosition { time: progress.due_at(), ..ShardPosition::default() };
+        progress.observe_any_generation(read, NotFound, Some(policy)).map(|_| read.time)
+    });
+    released_at.unwrap().as_millis() / 1000
+}
+
+#[test]
+fn misses_after_a_lapsed_lease_count_as_if_the_holder_had_listened() {
+    let caused_by = |cause| Generation { cause: Some(cause), ..indeterminate() };
+    let listening = |cause, secs| {
+        caused_by(cause).with_trail(|trail| trail.listens_for = Millis::from_secs(secs))
+    };
+    for (after_secs, expected) in [(1, 609), (100, 705)] {
+        for generation in [
+            listening(Cause::Timeout, 600),
+            caused_by(Cause::LeaseExpired),
+            listening(Cause::LeaseExpired, 600),
+        ] {
+            assert_eq!(listener_released_at(&generation, after_secs), expected, "{generation:?}");
+        }
+    }
+
+    let answered = listening(Cause::LeaseExpired, 20);
+    assert_eq!(listener_released_at(&answered, 1), 29);
+    for cause in [Cause::Reset, Cause::UpstreamStatus(500), Cause::Restored] {
+        assert_eq!(listener_released_at(&caused_by(cause), 1), 12, "{cause:?}");
+    }
+    assert_eq!(listener_released_at(&caused_by(Cause::Quarantined), 1), 4);
+
+    let mut repeatable = caused_by(Cause::LeaseExpired);
+    repeatable.terms.on_unknown =
+        OnUnknown::Takeover { downstream_retention: Millis::ZERO, by_client_key: true };
+    assert_eq!(listener_released_at(&repeatable, 1), 12, "its holder never listens");
 }
 
 #[test]
