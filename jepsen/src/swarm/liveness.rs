@@ -111,6 +111,10 @@ impl World {
                 Some("client" | "operator") => false,
                 // The wait for a late response lasts longer than a run.
                 Some("attempt") => record["next"]["reason"] != "late_response",
+                // So does the reconciler's wait for the payment of a lost gateway.
+                Some("reconciler") if self.plan.sets(Setting::Money) => {
+                    record["cause"] != "lease_expired"
+                }
                 Some("nobody") => !self.plan.sets(Setting::Expire),
                 _ => true,
             };

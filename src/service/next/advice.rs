@@ -55,6 +55,11 @@ fn next_step(reason: Reason, generation: &Generation) -> &'static str {
         }
         Reason::Resend => "A gateway resends the request until it has an outcome.",
         Reason::Retry => "The client's next retry continues the request.",
+        Reason::Lookup if generation.cause() == Cause::LeaseExpired => {
+            "The reconciler asks the API whether the request executed. If a gateway was lost \
+             during a payment, the API may still have it in a queue, so a miss does not count in \
+             the first ten minutes, even after releasable_at."
+        }
         Reason::Lookup => "The reconciler asks the API whether the request executed.",
         Reason::Rejected => {
             "The handler rejected the request after a step with an effect, so an identical retry \

@@ -7,11 +7,12 @@ use cluster::features::UNIQUE_REFERENCES;
 use metrics::counter;
 use protocol::annex::{self, LookupResult};
 use protocol::command::Verdict;
+use protocol::execution::LISTEN_FOR;
 use protocol::lineage::Handover;
 use protocol::naming::Qualifier;
 use protocol::reconcile::{Finding, Reconciliation, ReleasePolicy};
 use protocol::record::Generation;
-use protocol::{Command, Outcome, Record, RecordName, ShardPosition, Timestamp};
+use protocol::{Command, Outcome, Record, RecordName, ShardPosition, Timestamp, anonymous_holder};
 
 use super::client::LookupClient;
 use super::lookup::Lookup;
@@ -141,6 +142,7 @@ impl Worker<'_> {
             }
             (true, _) => None,
         };
+        let release = release.map(|release| self.allow_for_lost_gateway(release, generation));
         let Report { finding, result, status, answer, error } = self.look_up(values).await;
         let error = error.or(doubt.filter(|_| finding == Finding::NotFound));
         if let Some(verdict) = progress.observe_any_generation(read, finding, release) {
@@ -164,6 +166,21 @@ impl Worker<'_> {
             tracing::debug!(%error, "cannot add a lookup to its record");
         }
         Ok(Some(Conclusion { result: result.name(), error }))
+    }
+
+    /// Delays the release of a request whose gateway would have waited for a late response.
+    fn allow_for_lost_gateway(
+        &self,
+        release: ReleasePolicy,
+        generation: &Generation,
+    ) -> ReleasePolicy {
+        // Middleware and workers name their attempts. Their handler ends with their process.
+        let is_gateway = generation.holder == Some(anonymous_holder(generation.token));
+        if self.target.listens && is_gateway {
+            release.for_listening_holder(generation, LISTEN_FOR)
+        } else {
+            release
+        }
     }
 
     /// Whether the API must still remember a request that was read at shard time `at`.

@@ -23,6 +23,8 @@ pub(super) struct Target {
     pub(super) stores_declines: bool,
     /// Whether its sender needs only a success, and takes any error for a failed delivery.
     pub(super) is_webhook: bool,
+    /// Whether its gateways wait for late responses.
+    pub(super) listens: bool,
     /// Whether the API reads the key header as a quoted string.
     pub(super) quoted_keys: bool,
     /// What the lookup shows about a lost cluster's requests, and how long those may run. `None`
@@ -62,6 +64,7 @@ impl Target {
             max_snapshot: operation.max_snapshot.as_u64(),
             stores_declines: policy.of_stored(&operation.name).can_store(402),
             is_webhook: operation.is_webhook(),
+            listens: operation.money,
             quoted_keys: operation.quoted_keys,
             precedent: policy.precedents.of(operation).map(|it| (it.lookup, it.drain)),
         })
