@@ -54,7 +54,7 @@ pub use process::address::{parse_upstream, unreachable_addr};
 pub(crate) use process::runtime::RuntimeSettings;
 pub(crate) use process::{API_PORT, FINISH_WITHIN};
 pub(crate) use route::{
-    PathParameter, RequestPath, is_target, normalize_path, parse_unlisted, variant,
+    PathParameter, RequestPath, is_target, normalize_path, parse_unlisted, respell_segment, variant,
 };
 pub use route::{Route, RouteError};
 pub use route_match::RouteMatch;

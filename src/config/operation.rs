@@ -117,10 +117,7 @@ pub(super) fn listed(section: &mut Section<'_>) -> Option<OperationSettings> {
     }
     let route = matched.as_ref().and_then(|matched| match Route::parse(matched.value) {
         Ok(route) => {
-            // Not errors, because existing policies must keep loading.
-            for message in route.misleading_segments() {
-                section.findings.warn(&matched.at, "misleading-route", message);
-            }
+            route.check_segments(section.findings, &matched.at);
             Some(route)
         }
         Err(error) => {

@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::fmt;
+use std::ops::Range;
 
+pub(crate) use foreign::respell_segment;
 use http::Method;
 pub(crate) use parameter::PathParameter;
 use percent::normal_segments;
@@ -11,7 +13,9 @@ use segment::Segment;
 use thiserror::Error;
 
 use super::policy::lookup::OPERATION_BYTES_MAX;
+use super::syntax::diagnostic::Diagnostics;
 
+mod foreign;
 mod framework;
 mod parameter;
 mod percent;
@@ -131,9 +135,21 @@ impl Route {
         self.rest = false;
     }
 
-    /// Explains each segment that does not mean what it appears to mean.
-    pub(super) fn misleading_segments(&self) -> impl Iterator<Item = String> {
-        self.path.rsplit('/').skip(usize::from(self.rest)).filter_map(segment::misleading)
+    /// Reports the segments that do not mean what they appear to mean. [`Self::parse`] accepts
+    /// them all, because a stored policy may have them.
+    pub(super) fn check_segments(&self, findings: &Diagnostics<'_>, at: &Range<usize>) {
+        for message in self.foreign_segments() {
+            findings.error(at, "misleading-route", message);
+        }
+        for message in self.misleading_segments() {
+            findings.warn(at, "misleading-route", message);
+        }
+    }
+
+    /// Explains the segments that may be mistakes, but can also match real requests.
+    fn misleading_segments(&self) -> impl Iterator<Item = String> {
+        let segments = self.path.rsplit('/').skip(usize::from(self.rest));
+        segments.filter(|text| !foreign::is_foreign(text)).filter_map(segment::misleading)
     }
 
     /// Whether a request matches this route.

@@ -4,7 +4,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
 
 use super::document::Parameter;
-use crate::config::{Route, normalize_path};
+use crate::config::{Route, normalize_path, respell_segment};
 
 /// What clients encode in a path, apart from non-ASCII text.
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"');
@@ -121,7 +121,8 @@ impl Routes {
     }
 }
 
-/// Rewrites the parameters of `/users/:id.:format` as `{id}` and `{format}`.
+/// Rewrites the parameters of `/users/:id.:format` as `{id}` and `{format}`, and likewise those of
+/// other routers.
 fn with_braces(template: &str) -> String {
     let rewrite = |part: &str| {
         let Some(text) = part.strip_prefix(':') else { return part.to_owned() };
@@ -129,6 +130,8 @@ fn with_braces(template: &str) -> String {
         let (name, rest) = text.split_at(end.unwrap_or(text.len()));
         format!("{{{name}}}{rest}")
     };
+    let respell = |segment: &str| respell_segment(segment).unwrap_or(segment.to_owned());
+    let template = String::from_iter(template.split_inclusive('/').map(respell));
     template.split_inclusive(['/', '.']).map(rewrite).collect()
 }
 
@@ -164,7 +167,8 @@ pub(super) fn choices(schema: &Value) -> Option<Vec<String>> {
 
 fn route(method: &str, template: &str, segment: fn(&str) -> Option<String>) -> Option<Route> {
     let segments: Option<Vec<_>> = template.split('/').map(segment).collect();
-    Route::parse(&format!("{method} {}", normalize_path(&segments?.join("/")))).ok()
+    let route = Route::parse(&format!("{method} {}", normalize_path(&segments?.join("/"))));
+    route.ok().filter(|route| route.foreign_segments().next().is_none())
 }
 
 /// A literal, or a parameter and its suffix. [`Route::parse`] refuses any other form.

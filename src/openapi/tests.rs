@@ -112,6 +112,7 @@ fn templates_become_routes_that_match_their_requests() {
         ("/v{major}.{minor}/a/", "/v1.2/a/"),
         ("/users({id})", "/users(7)"),
         ("/users/:id", "/users/7"),
+        ("/users/<int:id>/[...page]", "/users/7/a/b"),
         ("/café menu", "/caf%c3%a9%20menu"),
         ("/files/{proxy+}", "/files/a/b"),
         ("/#Action=Send", "/"),

@@ -31,9 +31,7 @@ pub(super) fn read(section: &Section<'_>, own: Option<&Route>) -> Vec<Route> {
             Ok(alias)
                 if own.is_none_or(|own| form(own) == form(&alias) || lacks_rest(own, &alias)) =>
             {
-                for message in alias.misleading_segments() {
-                    section.findings.warn(&text.at, "misleading-route", message);
-                }
+                alias.check_segments(section.findings, &text.at);
                 return Some(alias);
             }
             Ok(_) => "must have the method and the parameters of \"match\"".to_owned(),

@@ -1,4 +1,5 @@
 use super::*;
+use crate::config::Policy;
 
 fn route(text: &str) -> Route {
     Route::parse(text).unwrap()
@@ -120,11 +121,30 @@ fn narrower_routes_take_precedence() {
 fn the_syntax_of_other_routers_is_reported() {
     let reports = |path| route(&format!("POST /x/{path}")).misleading_segments().count();
     let foreign = "{*rest}/y {**rest} {rest*} {rest...} {path:path} {id:[0-9]+} {id?} {+path} \
-                   {name=**} <int:id> [id] (.+) café";
+                   {name=**} items[0] Orders(1) café";
     for path in foreign.split(' ') {
         assert_eq!(reports(path), 1, "{path}");
     }
     for path in ["{*rest}", "{order.id}", "{order-id}:cancel", "$batch", "@me", "a:b", ""] {
         assert_eq!(reports(path), 0, "{path}");
+    }
+}
+
+#[test]
+fn pattern_of_another_router_is_refused_only_in_a_new_policy() {
+    let file = std::path::Path::new("policy.toml");
+    for routes in [
+        "match = 'POST /a/<int:id>'",
+        "match = ['POST /a', 'POST /b/[id]']",
+        "match = 'POST /a'\naliases = ['POST /b/<id>']",
+    ] {
+        let text = format!("[[operation]]\n{routes}");
+        let error = Policy::parse(file, &text).err().unwrap().to_string();
+        assert!(error.contains("error[misleading-route]") && error.contains("{id}"), "{error}");
+
+        for parse in [Policy::parse_accepted, Policy::parse_at_startup] {
+            let (_, warnings) = parse(file, &text).unwrap();
+            assert_eq!(warnings.iter().filter(|it| it.rule == "misleading-route").count(), 1);
+        }
     }
 }

@@ -107,6 +107,7 @@ const ADMISSION_RULES: &[&str] = &[
 const NEWER_ADMISSION_RULES: &[&str] = &[
     "ambiguous-lookup",
     "anonymous-then-cookie",
+    "misleading-route",
     "money-not-found",
     "resume-without-journal",
     "unlisted-api-key",

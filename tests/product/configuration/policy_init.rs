@@ -90,6 +90,76 @@ fn lookup_asks_for_the_references_and_the_parameters_of_its_route() {
 }
 
 #[test]
+fn each_lookup_needs_its_own_release_after() {
+    let pay = ["--money=POST /pay/{id}", "--lookup=http://a/paid"];
+    let ship = ["--money=POST /ship/{id}", "--release-after=2h", "--lookup=http://a/shipped"];
+    for flags in [&pay[..], &[&ship[..], &pay].concat()] {
+        let error = refusal(flags);
+        assert!(error.contains("--release-after") && error.contains("search index"), "{error}");
+    }
+
+    let operations = settings(&[&pay[..], &["--release-after=5m"], &ship].concat());
+    assert_eq!(operations["operation"][0]["reconcile"]["release_after"], "5m");
+    assert_eq!(operations["operation"][1]["reconcile"]["release_after"], "2h");
+}
+
+#[test]
+fn payment_and_refund_that_share_a_lookup_are_reported() {
+    let folder = tempfile::tempdir().unwrap();
+    let is_reported = |policy: &str| {
+        fs::write(folder.path().join("policy.toml"), policy).unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_oncegate"));
+        command.current_dir(&folder).args(["config", "check", "policy.toml"]);
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).contains("shared-lookup")
+    };
+    let policy = |pay: &[&str], refund: &[&str]| {
+        printed(&[pay, &["--release-after=1m"], refund, &["--release-after=1m"]].concat())
+    };
+    let pay = ["--money=POST /pay", "--reference=/order", "--lookup=http://a/paid"];
+
+    let shared = policy(&pay, &["--money=POST /refund", pay[1], pay[2]]);
+    assert!(is_reported(&shared));
+    assert!(is_reported(&shared.replacen("&nocache={random}", "", 1)));
+    assert!(!is_reported(&shared.replace("release_after =", "# release_after =")));
+    assert!(is_reported(&policy(&pay, &["--money=POST /{order}/refund", pay[2]])));
+    let own = ["--money=POST /refund", pay[1], "--lookup=http://a/refunded"];
+    assert!(!is_reported(&policy(&pay, &own)));
+
+    for (url, is_shared) in [("http://a/{path:1}", true), ("http://a/{path:1}/{path:2}", false)] {
+        let [pay, refund] = ["--money=POST /{id}/pay", "--money=POST /{id}/refund"];
+        let text = policy(&[pay, "--lookup", url], &[refund, "--lookup", url]);
+        assert_eq!(is_reported(&text), is_shared, "{url}");
+    }
+}
+
+#[test]
+fn parameter_of_another_router_is_refused_with_the_right_spelling() {
+    for (segment, spelling) in [
+        ("<int:id>", "{id}"),
+        ("<id>", "{id}"),
+        ("<uuid:order_id>.json", "{order_id}.json"),
+        ("<path:file>", "{*file}"),
+        ("[id]", "{id}"),
+        ("[id=integer]", "{id}"),
+        ("[[...slug]]", "{*slug}"),
+        ("order-<id>", "{id}"),
+        (r"(\d+)", "{id}"),
+        ("[0-9]+", "{id}"),
+        ("pay(.:format)", "pay"),
+    ] {
+        let error = refusal(&["--money", &format!("POST /orders/{segment}")]);
+        assert!(error.contains(&format!("write \"{spelling}\"")), "{segment}: {error}");
+    }
+
+    for segment in ["items[0]", "filter[name]", "[1]", "Orders(1)", "$batch", "c++", "%3Cid%3E"] {
+        let route = format!("POST /orders/{segment}");
+        assert_eq!(settings(&["--money", &route])["operation"][0]["match"], route);
+    }
+}
+
+#[test]
 fn value_of_a_flag_stays_one_string() {
     let reference = "/a\"b'\\ROUTE";
     let policy = settings(&["--money", "POST /pay", "--reference", reference]);
