@@ -95,8 +95,11 @@ pub const UNIQUE_REFERENCES: u16 = 20;
 /// Adds claims that keep another credential from the key of a released request.
 pub const CALLER_TAGS: u16 = 21;
 
+/// Adds `{random}` in the URL of a lookup, and details that mark a reference such as `1003.0`.
+pub const SAFER_MISSES: u16 = 22;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = CALLER_TAGS;
+pub const SUPPORTED: u16 = SAFER_MISSES;
 
 /// Refuses a peer whose newest `version` is below the window. Both sides log the error.
 pub(crate) fn require_window(version: u16) -> Result<(), String> {

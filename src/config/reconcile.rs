@@ -6,6 +6,7 @@ mod checks;
 mod identity;
 mod predicate;
 mod process;
+mod sharing;
 mod status;
 mod template;
 #[cfg(test)]
@@ -26,6 +27,7 @@ pub(super) use self::checks::check_lookups;
 pub(crate) use self::identity::{KeyKind, LookupRule, tenants_with_strangers};
 pub(crate) use self::predicate::{Condition, Test};
 pub(crate) use self::process::ReconcilerSettings;
+use self::sharing::Signature;
 pub(crate) use self::status::StatusMapping;
 use self::template::Usage;
 pub(crate) use self::template::{Placeholder, Template};
@@ -62,6 +64,7 @@ pub(crate) struct Reconcile {
     pub(crate) max_age: Millis,
     /// The operation's references and its route's parameters, which placeholders may name.
     references: Vec<Reference>,
+    signature: Signature,
 }
 
 #[derive(Debug, PartialEq)]
@@ -124,6 +127,11 @@ impl Reconcile {
         all.any(|it| matches!(self.source(it), Some(Source::Path(_))))
     }
 
+    /// Whether its URL has `{random}`.
+    pub(crate) fn has_random(&self) -> bool {
+        self.request.placeholders().any(|it| *it == Placeholder::Random)
+    }
+
     /// Whether the lookup finds a request whichever generation and attempt executed it, if the API
     /// receives keys of this kind. Only then does a miss say anything about a lost cluster.
     pub(crate) fn spans_generations(&self, key: KeyKind) -> bool {
@@ -155,7 +163,8 @@ pub(super) fn read(operation: &Section<'_>, references: &[Reference]) -> Option<
         return None;
     }
     own(operation, "reconcile")?;
-    let references = &[references, &route_parameters(operation)].concat();
+    let route = operation.own_text("match").and_then(|it| Route::parse(it.value).ok());
+    let references = &[references, &route_parameters(route.as_ref())].concat();
     let predicate = |name| {
         entries(&section, name, |pointer, value| Condition::parse(pointer, value, references))
     };
@@ -182,8 +191,10 @@ pub(super) fn read(operation: &Section<'_>, references: &[Reference]) -> Option<
     if release.is_some() && operation.flag("money").is_some_and(|money| money.value) {
         drop_bare_errors(&section, &not_found, &mut not_found_status);
     }
+    let request = request?;
     Some(Arc::new(Reconcile {
-        request: request?,
+        signature: Signature::new(&request, route.as_ref()),
+        request,
         found,
         not_found,
         not_found_status,
@@ -199,13 +210,12 @@ pub(super) fn read(operation: &Section<'_>, references: &[Reference]) -> Option<
 }
 
 /// The parameters of the operation's route, under the names that `scope_by` has for them.
-fn route_parameters(operation: &Section<'_>) -> Vec<Reference> {
-    let route = operation.own_text("match").and_then(|it| Route::parse(it.value).ok());
+fn route_parameters(route: Option<&Route>) -> Vec<Reference> {
     let reference = |parameter: PathParameter| Reference {
         name: format!("path:{}", parameter.name),
         field: Source::Path(parameter),
     };
-    route.iter().flat_map(Route::segment_parameters).map(reference).collect()
+    route.into_iter().flat_map(Route::segment_parameters).map(reference).collect()
 }
 
 /// An error status alone may come from a mistyped URL or a proxy, so it must not release a payment.
@@ -222,19 +232,19 @@ fn drop_bare_errors(section: &Section<'_>, not_found: &[Condition], statuses: &m
 }
 
 fn request(section: &Section<'_>, references: &[Reference]) -> Option<LookupRequest> {
-    let template = |name, check: fn(&Template) -> Result<(), String>| {
-        let parsed = Template::parse(section.text(name)?.value, Usage::Other, references);
+    let template = |name, usage, check: fn(&Template) -> Result<(), String>| {
+        let parsed = Template::parse(section.text(name)?.value, usage, references);
         let checked = parsed.and_then(|template| check(&template).map(|()| template));
         checked.map_err(|error| section.wrong_value(name, &error)).ok()
     };
     let is_post = section.choice("method", &[("GET", false), ("POST", true)]);
     let method = if is_post.is_some_and(|it| it.value) { Method::POST } else { Method::GET };
     let headers = headers(section, Usage::RequestHeader, references);
-    let body = template("body", check_body);
+    let body = template("body", Usage::Other, check_body);
     if body.is_some() && method != Method::POST {
         section.wrong_value("body", "needs method = \"POST\"");
     }
-    let url = section.require("url", template("url", check_url))?;
+    let url = section.require("url", template("url", Usage::Url, check_url))?;
     let mut templates = headers.iter().map(|(_, value)| value).chain(&body);
     if !url.identifies_request() && !templates.any(Template::identifies_request) {
         section.wrong_value("url", "must identify the request, for example with {upstream_key}");

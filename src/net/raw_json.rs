@@ -49,6 +49,11 @@ pub(crate) fn scalar(value: &RawValue) -> Option<String> {
     }
 }
 
+/// Whether the value is a number that is whole once a parser has rounded it to a double.
+pub(crate) fn is_whole_number(value: &RawValue) -> bool {
+    value.get().parse::<f64>().is_ok_and(|number| number == number.trunc())
+}
+
 /// Whether `body` contains every member name of `pointer`, in quotes.
 pub(crate) fn mentions(body: &[u8], pointer: &JsonPointer) -> bool {
     let is_name = |token: &String| !token.bytes().all(|byte| byte.is_ascii_digit());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::features::CALLER_TAGS;
+use cluster::features::{CALLER_TAGS, SAFER_MISSES};
 use http::HeaderMap;
 use protocol::fingerprint::OutlineKey;
 use protocol::record::{OnUnknown, RecordPolicy};
@@ -192,7 +192,16 @@ impl<'a> ClaimBuilder<'a> {
         };
         let upstream_key = upstream_key.filter(|key| !is_misleading(key));
         let protocol = self.route.settings.protocol();
-        NewDetails { origin, content, upstream_key, references, protocol, hides_key }.encode(name)
+        let details = NewDetails {
+            origin,
+            content,
+            upstream_key,
+            references,
+            protocol,
+            hides_key,
+            marks_whole_floats: store.supports(SAFER_MISSES),
+        };
+        details.encode(name)
     }
 
     /// Like [`Self::build`], in the separate key space of shadow mode. There, a request without a

@@ -11,7 +11,7 @@ mod terms;
 mod tests;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
@@ -57,6 +57,8 @@ const PART_HASHES: u8 = 15;
 /// A node's ID without its leading zero bytes.
 const NODE: u8 = 16;
 const REGION: u8 = 17;
+/// Replaces `REFERENCE_VALUE` for a JSON number such as `1003.0`, from feature version 22.
+const WHOLE_FLOAT_VALUE: u8 = 18;
 
 /// The size limit, which leaves room for encryption and for the fields of feature version 15. All
 /// fields but the name always fit.
@@ -89,6 +91,8 @@ pub(crate) struct NewDetails<'a> {
     pub(crate) protocol: Protocol,
     /// Whether the record's name will hold only a digest of the key.
     pub(crate) hides_key: bool,
+    /// Whether every member can read [`Details::whole_floats`].
+    pub(crate) marks_whole_floats: bool,
 }
 
 /// The details of a stored record. All are absent if it predates them or was erased.
@@ -111,6 +115,9 @@ pub(crate) struct Details<'a> {
     /// Whether it is derived from the name alone.
     pub(crate) is_key_scoped: bool,
     pub(crate) references: BTreeMap<&'a str, &'a str>,
+    /// The names of the references that were JSON numbers such as `1003.0`. Their text does not
+    /// show that, because a string can have the same.
+    pub(crate) whole_floats: BTreeSet<&'a str>,
 }
 
 impl NewDetails<'_> {
@@ -180,10 +187,12 @@ impl NewDetails<'_> {
         });
         let text = source.map_or(body, |it| self.protocol.json_text(&it));
         let document = raw_json::parse(text);
+        let json = |field: &Source| match field {
+            Source::Field(Field::Json(pointer)) => raw_json::select(document?, pointer),
+            _ => None,
+        };
         let value = |field: &Source| match field {
-            Source::Field(Field::Json(pointer)) => {
-                raw_json::scalar(raw_json::select(document?, pointer)?)
-            }
+            Source::Field(Field::Json(_)) => raw_json::scalar(json(field)?),
             Source::Field(Field::Form(_)) => source?
                 .read_submitted(field, None)
                 .ok()?
@@ -192,8 +201,12 @@ impl NewDetails<'_> {
         };
         for reference in self.references {
             if let Some(value) = value(&reference.field).filter(|value| !value.is_empty()) {
+                let is_marked = self.marks_whole_floats
+                    && value.contains(['.', 'e', 'E'])
+                    && json(&reference.field).is_some_and(raw_json::is_whole_number);
+                let tag = if is_marked { WHOLE_FLOAT_VALUE } else { REFERENCE_VALUE };
                 put_text(out, REFERENCE_NAME, &reference.name, NAME_BYTES_MAX);
-                put_text(out, REFERENCE_VALUE, &value, VALUE_BYTES_MAX);
+                put_text(out, tag, &value, VALUE_BYTES_MAX);
             }
         }
     }
@@ -255,6 +268,10 @@ impl<'a> Details<'a> {
                 OTHER_KEY => details.upstream_key = text.map(str::to_owned),
                 REFERENCE_NAME => reference = text,
                 REFERENCE_VALUE => details.references.extend(reference.take().zip(text)),
+                WHOLE_FLOAT_VALUE => {
+                    details.whole_floats.extend(reference);
+                    details.references.extend(reference.take().zip(text));
+                }
                 _ => {}
             }
         }

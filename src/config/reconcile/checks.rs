@@ -4,7 +4,9 @@ use std::ops::Range;
 
 use protocol::reconcile::{Attribution, Hit, SearchedKey};
 
-use super::identity::{LookupRule, tenants_with_strangers, twins};
+use super::Reconcile;
+use super::identity::{LookupRule, tenants_with_strangers};
+use super::sharing::sharers;
 use crate::config::syntax::section::Section;
 use crate::config::{OperationSettings, Policy};
 
@@ -54,14 +56,25 @@ pub(in crate::config) fn check_lookups(root: &Section<'_>, policy: &Policy) {
                          key; look up {upstream_key} with forward = { key = \"scoped\" }";
             warn("middleware-lookup", doubt);
         }
-        if let Some(twin) = twins(policy, operation, lookup).find(|_| lookup.is_unique) {
+        if let Some(risk) = risk_of_sharing(lookup)
+            && let Some(other) = sharers(policy, operation, lookup).next()
+        {
             let doubt = format!(
-                "is also that of {:?}, so a success of either completes the other's key; give \
-                 each its own lookup, unless both pay the same order",
-                twin.name
+                "is also that of {:?}, so {risk}; give each its own lookup, unless both pay the \
+                 same order",
+                other.name
             );
             warn("shared-lookup", &doubt);
         }
+    }
+}
+
+/// What goes wrong if the lookup's answer is about another operation.
+fn risk_of_sharing(lookup: &Reconcile) -> Option<&'static str> {
+    if lookup.release.is_some() {
+        Some("its answer can decide the wrong key, as when \"not paid\" releases a refund that ran")
+    } else {
+        lookup.is_unique.then_some("a success of either completes the other's key")
     }
 }
 

@@ -11,6 +11,7 @@ use protocol::Scope;
 use protocol::reconcile::{Attribution, SearchedKey};
 use thiserror::Error;
 
+use super::sharing::twins;
 use super::{Placeholder, Reconcile};
 use crate::config::{
     Field, ForwardTenant, Isolate, KeyScope, OperationSettings, Policy, Rotation, Route, Source,
@@ -230,24 +231,6 @@ impl LookupRule {
     }
 }
 
-/// The other operations that send the same lookup for the same values. The position of a path
-/// segment may select each one's own literal.
-pub(super) fn twins<'a>(
-    policy: &'a Policy,
-    operation: &'a OperationSettings,
-    lookup: &'a Reconcile,
-) -> impl Iterator<Item = &'a OperationSettings> {
-    let uses_position =
-        lookup.request.placeholders().any(|it| matches!(it, Placeholder::PathSegment(_)));
-    let is_same =
-        move |other: &Reconcile| other.request == lookup.request && other.found == lookup.found;
-    policy.listed().filter(move |other| {
-        !uses_position
-            && other.name != operation.name
-            && other.reconcile.as_deref().is_some_and(is_same)
-    })
-}
-
 /// Whether a placeholder has the value of a part of the record's name.
 fn reads(placeholder: &Placeholder, source: &Source, lookup: &Reconcile) -> bool {
     match (source, placeholder) {
@@ -266,7 +249,10 @@ fn varies(placeholder: &Placeholder, operation: &OperationSettings) -> bool {
         Placeholder::Key | Placeholder::UpstreamKey | Placeholder::RequestId => true,
         Placeholder::PathSegment(at) => operation.route.iter().any(|it| is_parameter(it, *at)),
         Placeholder::Reference(_) => true,
-        Placeholder::Tenant | Placeholder::Secret(_) | Placeholder::Response(_) => false,
+        Placeholder::Tenant
+        | Placeholder::Secret(_)
+        | Placeholder::Random
+        | Placeholder::Response(_) => false,
     }
 }
 

@@ -17,6 +17,8 @@ pub(crate) enum Placeholder {
     Reference(String),
     /// A file in `reconciler.secrets_dir`.
     Secret(String),
+    /// New for each lookup, so that no cache has its answer. It says nothing about the request.
+    Random,
     /// A value in the lookup's response.
     Response(JsonPointer),
 }
@@ -24,6 +26,7 @@ pub(crate) enum Placeholder {
 /// Where a template is used, which limits its placeholders.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Usage {
+    Url,
     RequestHeader,
     ResponseHeader,
     Other,
@@ -85,7 +88,9 @@ impl Template {
 
     /// Whether the text can differ between two requests of a tenant.
     pub(super) fn identifies_request(&self) -> bool {
-        self.parts.iter().any(|(_, it)| !matches!(it, Placeholder::Tenant | Placeholder::Secret(_)))
+        self.placeholders().any(|it| {
+            !matches!(it, Placeholder::Tenant | Placeholder::Secret(_) | Placeholder::Random)
+        })
     }
 
     pub(crate) fn placeholders(&self) -> impl Iterator<Item = &Placeholder> {
@@ -105,6 +110,8 @@ impl Placeholder {
             ("upstream_key", "") => Ok(Self::UpstreamKey),
             ("tenant", "") => Ok(Self::Tenant),
             ("request_id", "") => Ok(Self::RequestId),
+            ("random", "") if usage == Usage::Url => Ok(Self::Random),
+            ("random", "") => Err("it is allowed only in the lookup's URL".into()),
             ("path", position) => match position.parse() {
                 Ok(position @ 1..) => Ok(Self::PathSegment(position)),
                 _ => Err("name a parameter of the route, as in {path:id}, or the position of a \

@@ -31,6 +31,8 @@ fn invalid_settings_are_named() {
         ("http://api.test", "", "absolute"),
         ("?order", "#order", "fragment"),
         ("{/order_id}", "{tenant}", "must identify the request"),
+        ("{/order_id}", "{random}", "must identify the request"),
+        ("\"paid\"", "\"{random}\"", "only in the lookup's URL"),
         ("{/order_id}", "{/other}", "listed in \"references\""),
         ("{/order_id}", "{key", "unclosed"),
         ("{/order_id}", "{secret:token}", "only in the lookup's headers"),
@@ -112,6 +114,7 @@ fn lookup_must_search_the_right_account_by_received_values() {
         ("", "", "{path:id}", ""),
         ("", "scope_by = ['path:id']", "{path:2}", "the same for different requests"),
         ("", "", "{path:1}", "the same for different requests"),
+        ("", "", "{path:1}&n={random}", "the same for different requests"),
         ("", DERIVED, "{key}", "does not receive"),
         ("", DERIVED, "{header:Idempotency-Key}", "does not receive"),
         ("", "forward.tenant_header = 'Account'", "{header:Account}/{key}", "does not receive"),
@@ -153,6 +156,7 @@ fn lookups_that_depend_on_the_application_warn() {
     for (text, rule) in [
         (WORKER.to_owned() + &operation("", "{key}"), "middleware-lookup"),
         (operation("", "{key}") + &refunds("{key}"), "shared-key-lookup"),
+        (operation("", "{key}") + &refunds("{key}&n={random}"), "shared-key-lookup"),
         (unique(&(operation("", "{/order}") + &refunds("{/order}"))), "shared-lookup"),
     ] {
         assert!(findings(&text).contains(&format!("warning[{rule}]")), "{text}");
@@ -193,6 +197,7 @@ fn only_a_reference_can_be_unique() {
         ("", "{path:id}", true),
         ("key_from = ['json:/order']", "{/order}", true),
         ("", "{key}", false),
+        ("", "{key}&n={random}", false),
         ("", "{header:Idempotency-Key}", false),
         ("scope_by = ['header:Account']", "{header:Account}/{upstream_key}", false),
     ] {

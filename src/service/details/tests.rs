@@ -48,6 +48,7 @@ fn encode(method: &str, text: &str, references: usize, is_compact: bool) -> Vec<
         references,
         protocol: Default::default(),
         hides_key: true,
+        marks_whole_floats: true,
     }
     .encode_with(&RecordName::from_bytes(text.into()), put_head)
 }
@@ -125,6 +126,38 @@ fn reference_is_read_from_a_protobuf_message() {
         references: &[Reference { name: "proto:2".to_owned(), field }],
         protocol: Default::default(),
         hides_key: false,
+        marks_whole_floats: true,
     };
     assert!(details.encode(&name).ends_with(b"\x09\x07proto:2\x0a\x01o"));
+}
+
+#[test]
+fn only_a_whole_json_number_with_a_fraction_or_an_exponent_is_marked() {
+    let field = Source::Field(Field::Json(JsonPointer::parse("/a").unwrap()));
+    let references = &[Reference { name: "/a".to_owned(), field }];
+    let name = RecordName::from_bytes(Vec::new());
+    let is_marked = |json: &str, marks_whole_floats| {
+        let details = NewDetails {
+            origin: &Origin::of(&HeaderMap::new()),
+            content: &ClaimContent::Payload(format!(r#"{{"a": {json} }}"#).into_bytes().into()),
+            upstream_key: None,
+            references,
+            protocol: Default::default(),
+            hides_key: false,
+            marks_whole_floats,
+        };
+        let encoded = details.encode(&name);
+        let details = Details::decode(&name, Some(&encoded), Fence::new(0, 1));
+        assert_eq!(details.references["/a"], json.trim_matches('"'));
+        details.whole_floats.contains("/a")
+    };
+
+    for json in ["1003.0", "-7.00", "1.003e3", "1E3", "10030e-1", "1003.00000000000000001", "1e400"]
+    {
+        assert!(is_marked(json, true), "{json}");
+        assert!(!is_marked(json, false), "{json}");
+    }
+    for json in ["1003", "-7", "19.99", "1.999e1", r#""1003.0""#, r#""1e3""#, "true"] {
+        assert!(!is_marked(json, true), "{json}");
+    }
 }

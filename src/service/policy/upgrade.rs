@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Instant;
 
-use cluster::features::{REQUEST_CONTEXT, SUPPORTED, UNIQUE_REFERENCES};
+use cluster::features::{REQUEST_CONTEXT, SAFER_MISSES, SUPPORTED, UNIQUE_REFERENCES};
 
 use super::apply::ApplyError;
 use super::barrier::{PAUSE, STEP};
@@ -40,6 +40,11 @@ fn newer_values(policy: &ClusterPolicy) -> impl Iterator<Item = (&'static str, u
     let any = |has: fn(&OperationSettings) -> bool| policy.with_unlisted().any(has);
 
     let values = [
+        (
+            SAFER_MISSES,
+            "operation.reconcile.url with {random}",
+            listed(|it| it.reconcile.as_ref().is_some_and(|lookup| lookup.has_random())),
+        ),
         (
             UNIQUE_REFERENCES,
             "operation.reconcile with {path:NAME}",
@@ -85,6 +90,18 @@ mod tests {
 
     use super::*;
     use crate::config::Policy;
+
+    #[test]
+    fn only_a_lookup_with_a_random_value_waits_for_its_feature_version() {
+        for (query, expected) in [("{key}", None), ("{key}&n={random}", Some(SAFER_MISSES))] {
+            let text = format!(
+                "[[operation]]\nmatch = 'POST /pay'\n\
+                 reconcile = {{ url = 'http://api.test/?{query}', found.'/paid' = true }}"
+            );
+            let (policy, _) = Policy::parse(Path::new("policy.toml"), &text).unwrap();
+            assert_eq!(newer_values(&policy.into()).map(|(_, since)| since).max(), expected);
+        }
+    }
 
     #[test]
     fn only_a_negated_body_condition_waits_for_its_feature_version() {

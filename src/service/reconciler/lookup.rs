@@ -40,7 +40,10 @@ impl Lookup {
         secret: impl Fn(&str) -> Result<String, String>,
     ) -> Result<Request<Bytes>, String> {
         let settings = &self.target.settings.request;
-        let url = settings.url.render(|it, before| escape_url(&self.values.get(it)?, before))?;
+        let url = settings.url.render(|placeholder, before| match placeholder {
+            Placeholder::Random => Ok(format!("{:032x}", rand::random::<u128>())),
+            other => escape_url(&self.values.get(other)?, before),
+        })?;
         let mut request = Request::builder()
             .method(&settings.method)
             .uri(url)

@@ -168,6 +168,7 @@ impl Stored {
             references: &operation.references,
             protocol: Default::default(),
             hides_key: false,
+            marks_whole_floats: true,
         };
         let mut generation = Generation {
             id: fence,

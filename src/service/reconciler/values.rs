@@ -25,6 +25,9 @@ const UNKNOWN_ACCOUNT: &str =
 const DECORATED_SEGMENT: &str =
     "not found, but the API may have removed a format or a ; parameter from the value in the path";
 
+const WHOLE_FLOAT: &str = "not found, but the request has a whole number with a fraction or an \
+                           exponent, such as 7.0, which the API may have read as an integer";
+
 const FORMATS: [&str; 6] = ["json", "xml", "html", "js", "turbo_stream", "api"];
 
 /// A record's values for placeholders.
@@ -83,6 +86,10 @@ impl Values {
         let parameters = target.settings.parameters().filter_map(|(name, parameter)| {
             Some((name.to_owned(), parameter.value(path.as_ref()?)?))
         });
+        let sends_whole_float = target.settings.request.placeholders().any(|it| match it {
+            Placeholder::Reference(name) => details.whole_floats.contains(name.as_str()),
+            _ => false,
+        });
         let references = details.references.into_iter().map(|it| (it.0.into(), it.1.into()));
         let references = references.chain(parameters).collect();
 
@@ -96,6 +103,7 @@ impl Values {
             ..usual
         };
         let doubt = match attribution.trusts_miss() {
+            true if sends_whole_float => Some(WHOLE_FLOAT.to_owned()),
             true => may_differ(was_taken_over).then(|| OTHER_VALUES.to_owned()),
             false => missing_account,
         };
@@ -139,7 +147,7 @@ impl Values {
     pub(super) fn require_all(self, target: &Target) -> Result<Self, String> {
         let mut sent = target.settings.request.placeholders();
         sent.try_for_each(|it| match it {
-            Placeholder::Secret(_) => Ok(()),
+            Placeholder::Secret(_) | Placeholder::Random => Ok(()),
             _ => self.get(it).map(drop),
         })?;
         Ok(self)
@@ -158,7 +166,9 @@ impl Values {
             Placeholder::RequestId => ("request_id", self.request_id.clone()),
             Placeholder::PathSegment(position) => ("path", segment(*position)),
             Placeholder::Reference(name) => (name.as_str(), self.references.get(name).cloned()),
-            Placeholder::Secret(_) | Placeholder::Response(_) => ("value", None),
+            Placeholder::Secret(_) | Placeholder::Random | Placeholder::Response(_) => {
+                ("value", None)
+            }
         };
         let value = value.filter(|value| !value.is_empty() && is_exact(value));
         value.ok_or_else(|| format!("the record has no complete {name}"))
