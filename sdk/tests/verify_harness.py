@@ -37,9 +37,9 @@ BY_ORDER = """money = true
 store = { "500" = "unknown" }
 references = ["/id"]
 [operation.reconcile]
-url = "BANK/PATH?{/id}"
+url = "BANK/PATH?{/id}&nocache={random}"
 found = { "/paid" = true }
-not_found = { "/paid" = false }
+not_found = { "/paid" = false, "/error" = { exists = false } }
 release_after = "1m"
 unique = true
 """

@@ -13,6 +13,7 @@ pub(crate) mod order_search;
 pub(crate) mod quota;
 pub(crate) mod reconciler;
 pub(crate) mod reconciler_identity;
+mod reconciler_misses;
 mod reconciler_references;
 mod reconciler_switch;
 pub(crate) mod record_details;

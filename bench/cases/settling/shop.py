@@ -20,7 +20,7 @@ GUNICORN = (
     *(packages.PYTHON, "-mgunicorn", "cases.settling.app", "--preload"),
     *(f"--workers={WORKERS}", f"--bind={api.HOST}:{api.PORT}"),
 )
-LOOKUP = f"--lookup=http://{api.HOST}:{api.PORT}/internal/paid"
+LOOKUP = (f"--lookup=http://{api.HOST}:{api.PORT}/internal/paid", "--release-after=1m")
 
 
 class Shop(Cluster):
@@ -39,7 +39,7 @@ class Shop(Cluster):
         self.backup.mkdir(parents=True)
         await self._start_application()
 
-        policy = await self.cli(1, *files.POLICY_INIT, *([LOOKUP] if self.has_lookup else []))
+        policy = await self.cli(1, *files.POLICY_INIT, *(LOOKUP if self.has_lookup else ()))
         policy = policy.replace("\n# unique = true\n", "\nunique = true\n")
         self.setup = replace(self.setup, policy=policy, init_flags=(f"--backup={self.backup}",))
         await super().prepare()

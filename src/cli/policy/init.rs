@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
+use self::lookup::Lookup;
 use crate::cli::ownership::quoted;
 use crate::cli::{CliError, print_warnings};
 use crate::config::Policy;
@@ -71,6 +72,10 @@ struct Flags {
     /// adds the route's references to its query, unless it has placeholders. Can be repeated
     #[arg(long, value_name = "URL")]
     lookup: Vec<String>,
+    /// How long your provider may take to show a charge, such as 5m. After that, a lookup that
+    /// finds none can release the key. Each --lookup needs one
+    #[arg(long, value_name = "DURATION")]
+    release_after: Vec<String>,
 }
 
 /// The flags, with each `--reference` and `--lookup` assigned to its routes by its position.
@@ -86,19 +91,20 @@ pub(super) struct InitArgs {
 struct MoneyRoutes {
     routes: Vec<String>,
     references: Vec<String>,
-    lookup: Option<String>,
+    lookup: Option<Lookup>,
 }
 
 enum Flag {
     Money(String),
     Reference(String),
-    Lookup(String),
+    Lookup(Lookup),
 }
 
 impl FromArgMatches for InitArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let Flags { file, session_cookie, money, reference, lookup } =
+        let Flags { file, session_cookie, money, reference, lookup, release_after } =
             Flags::from_arg_matches(matches)?;
+        let lookup = Lookup::pair(lookup, release_after)?;
         let positions = |flag| matches.indices_of(flag).into_iter().flatten();
         let routes = positions("money").zip(money.into_iter().map(Flag::Money));
         let references = positions("reference").zip(reference.into_iter().map(Flag::Reference));
@@ -122,10 +128,10 @@ impl FromArgMatches for InitArgs {
                     let message = "put each --reference after the --money route that it belongs to";
                     return Err(misplaced(message));
                 }
-                (Flag::Lookup(url), Some(group))
+                (Flag::Lookup(lookup), Some(group))
                     if group.routes.len() == 1 && group.lookup.is_none() =>
                 {
-                    group.lookup = Some(url);
+                    group.lookup = Some(lookup);
                 }
                 // A lookup that finds an order's payment would also complete its refund.
                 (Flag::Lookup(_), _) => {
@@ -203,8 +209,8 @@ impl InitArgs {
                 if !references.is_empty() {
                     text += &format!("{REFERENCES}references = {}\n", array(references));
                 }
-                if let Some(url) = lookup {
-                    text += &lookup::table(url, route, references);
+                if let Some(lookup) = lookup {
+                    text += &lookup.table(route, references);
                 }
             }
         }

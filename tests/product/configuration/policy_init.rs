@@ -19,6 +19,14 @@ fn printed(flags: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+fn refusal(flags: &[&str]) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    let output = init(folder.path(), flags);
+    assert!(!output.status.success(), "{flags:?}: {output:?}");
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+    String::from_utf8(output.stderr).unwrap()
+}
+
 fn settings(flags: &[&str]) -> Value {
     toml::from_str(&printed(flags)).unwrap()
 }
@@ -68,22 +76,27 @@ fn references_belong_to_the_routes_just_before_them() {
 
 #[test]
 fn lookup_asks_for_the_references_and_the_parameters_of_its_route() {
-    let lookup = |flags: &[&str]| settings(flags)["operation"][0]["reconcile"].take();
+    let lookup = |flags: &[&str]| {
+        settings(&[flags, &["--release-after=5m"]].concat())["operation"][0]["reconcile"].take()
+    };
     let by_field =
         lookup(&["--money=POST /pay", "--reference=/order/id", "--lookup=http://a/paid"]);
     let expected = json!({
-        "url": "http://a/paid?order_id={/order/id}", "release_after": "1m", "max_age": "30d",
-        "found": { "/paid": true }, "not_found": { "/paid": false },
+        "url": "http://a/paid?order_id={/order/id}&nocache={random}",
+        "found": { "/paid": true },
+        "not_found": { "/paid": false, "/error": { "exists": false } },
+        "release_after": "5m", "max_age": "30d",
     });
     assert_eq!(by_field, expected);
 
     let in_shop = lookup(&["--money=POST /{shop}/pay", "--reference=/id", "--lookup=http://a/"]);
-    assert_eq!(in_shop["url"], "http://a/?id={/id}&shop={path:shop}");
+    assert_eq!(in_shop["url"], "http://a/?id={/id}&shop={path:shop}&nocache={random}");
 
     for (url, expected) in [
-        ("http://a/paid?v=1", "http://a/paid?v=1&id={path:id}"),
-        ("http://a/paid?order=", "http://a/paid?order={path:id}"),
-        ("http://a/orders/{path:id}", "http://a/orders/{path:id}"),
+        ("http://a/paid?v=1", "http://a/paid?v=1&id={path:id}&nocache={random}"),
+        ("http://a/paid?order=", "http://a/paid?order={path:id}&nocache={random}"),
+        ("http://a/orders/{path:id}", "http://a/orders/{path:id}?nocache={random}"),
+        ("http://a/paid?n={random}", "http://a/paid?n={random}&id={path:id}"),
     ] {
         assert_eq!(lookup(&["--money=POST /orders/{id}/pay", "--lookup", url])["url"], expected);
     }
@@ -177,8 +190,10 @@ fn existing_file_is_kept_and_invalid_flags_write_none() {
         &["--money", "POST /pay", "--reference", "order_id"],
         &["--reference", "/order_id", "--money", "POST /pay"],
         &["--session-cookie", "a; b"],
-        &["--money=POST /pay", "--lookup=http://a/paid"],
-        &["--money=POST /pay", "--money=POST /refund", "--reference=/id", "--lookup=http://a/paid"],
+        &["--money=POST /pay", "--lookup=http://a/paid", "--release-after=1m"],
+        &["--money=POST /{id}", "--lookup=http://a/paid", "--release-after=soon"],
+        &["--money=POST /{id}", "--release-after=1m"],
+        &["--money=POST /{id}", "--money=POST /a/{id}", "--lookup=http://a/", "--release-after=1m"],
     ] {
         let output = init(folder.path(), flags);
         assert!(!output.status.success() && !file.exists(), "{flags:?}: {output:?}");

@@ -1,20 +1,25 @@
 //! The `reconcile` table that `policy init --lookup` writes.
 
+use clap::error::ErrorKind;
+
 use crate::config::Route;
 
 const TABLE: &str = r#"
 # oncegate asks your API about each blocked payment, so that no operator has to.
 [operation.reconcile]
 # This route must ask your payment provider. After a crash, your database may lack a charge.
+# It must ask by ID or list the charges. A search index can lack a charge for an hour.
+# {random} is new for each lookup, so that no cache answers in place of your route.
 url = URL
 # To keep that route private, have oncegate send a token from its reconciler.secrets_dir.
 # headers = { Authorization = "Bearer {secret:lookup-token}" }
 # The answer if the order has been charged, and all its work is done.
 found = { "/paid" = true }
 # The answer if the order has no charge, not even a pending one. Any other answer decides nothing.
-not_found = { "/paid" = false }
+not_found = { "/paid" = false, "/error" = { exists = false } }
 # How long your provider may take to show a charge. After that, three misses release the key.
-release_after = "1m"
+# After a restore, new payments wait for that long too.
+release_after = DURATION
 # How long your provider is sure to show a charge. After a restore, it must exceed the backup's age.
 max_age = "30d"
 # If no two orders have the same number, even those of different users, and each is paid at most
@@ -23,24 +28,66 @@ max_age = "30d"
 # unique = true
 "#;
 
-/// Without placeholders, `url` gets a query with the `references` and the `route`'s parameters.
-pub(super) fn table(url: &str, route: &str, references: &[String]) -> String {
+const NEEDS_RELEASE_AFTER: &str = "\
+each --lookup needs its own --release-after, such as --release-after 5m. That is the longest time \
+that your payment provider may take to show a charge. If it is too short, a customer pays twice. \
+After a restore, new payments wait for that long. Your lookup must ask the provider by ID or by \
+list, and never through a search index: Stripe's search, for example, can lag by an hour";
+
+const RANDOM: &str = "{random}";
+
+/// A `--lookup` with its `--release-after`.
+#[derive(Debug)]
+pub(super) struct Lookup {
+    url: String,
+    release_after: String,
+}
+
+impl Lookup {
+    /// Pairs the values of the two flags in their order. Providers differ, so there is no default.
+    pub(super) fn pair(urls: Vec<String>, waits: Vec<String>) -> Result<Vec<Self>, clap::Error> {
+        if waits.len() < urls.len() {
+            return Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, NEEDS_RELEASE_AFTER));
+        }
+        if waits.len() > urls.len() {
+            let message = "each --release-after belongs to one --lookup";
+            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
+        }
+        let pairs = urls.into_iter().zip(waits);
+        Ok(pairs.map(|(url, release_after)| Self { url, release_after }).collect())
+    }
+
+    pub(super) fn table(&self, route: &str, references: &[String]) -> String {
+        let mut url = with_fields(&self.url, route, references);
+        if !url.contains(RANDOM) {
+            url = with_query(&url, &format!("nocache={RANDOM}"));
+        }
+        let table = TABLE.replace("DURATION", &super::string(&self.release_after));
+        table.replacen("URL", &super::string(&url), 1)
+    }
+}
+
+/// Adds the `references` and the `route`'s parameters, unless `url` has values of the request.
+fn with_fields(url: &str, route: &str, references: &[String]) -> String {
     let route = Route::parse(route).ok();
     let parameters = route.iter().flat_map(Route::segment_parameters);
     let parameters = parameters.map(|parameter| format!("path:{}", parameter.name));
     let fields = Vec::from_iter(references.iter().cloned().chain(parameters));
     let pairs = Vec::from_iter(fields.iter().map(|it| format!("{}={{{it}}}", query_name(it))));
 
-    let url = match url.contains('?') {
-        _ if url.contains('{') || pairs.is_empty() => url.to_owned(),
-        true if url.ends_with('=') => {
-            let others = String::from_iter(pairs[1..].iter().map(|pair| format!("&{pair}")));
-            format!("{url}{{{}}}{others}", fields[0])
-        }
-        true => format!("{url}&{}", pairs.join("&")),
-        false => format!("{url}?{}", pairs.join("&")),
-    };
-    TABLE.replace("URL", &super::string(&url))
+    if pairs.is_empty() || url.replace(RANDOM, "").contains('{') {
+        url.to_owned()
+    } else if url.contains('?') && url.ends_with('=') {
+        let others = String::from_iter(pairs[1..].iter().map(|pair| format!("&{pair}")));
+        format!("{url}{{{}}}{others}", fields[0])
+    } else {
+        with_query(url, &pairs.join("&"))
+    }
+}
+
+fn with_query(url: &str, query: &str) -> String {
+    let separator = if url.contains('?') { '&' } else { '?' };
+    format!("{url}{separator}{query}")
 }
 
 /// `/order/id` and `form:order_id` both become `order_id`.
