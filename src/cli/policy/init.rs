@@ -48,7 +48,16 @@ money = true
 required = true
 # After a 500, the card may have been charged. Block the key in that case too.
 store = { "500" = "unknown" }
+# A 429 blocks the key as well, because a handler can pass on its provider's 429 after a charge.
+# Does a rate limiter stand between oncegate and this handler? Then let the limiter add the header
+# Idempotency-Outcome: retryable to its refusals, or move it in front of oncegate. If you can do
+# neither, and the handler never passes on a 429, add "429" = "release" to the line above.
 "#;
+
+const RATE_LIMITER: &str = "\
+Does a rate limiter stand between oncegate and a money route? Its 429 would block the key.
+Let it add the header Idempotency-Outcome: retryable to its refusals, or move it in front of
+oncegate. See docs/start/policy.md#declare-your-rate-limiter.";
 
 const REFERENCES: &str =
     "# The fields of the request by which an operator finds the payment of a blocked key.\n";
@@ -186,6 +195,9 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
          API:\n\n  oncegate dev --upstream http://127.0.0.1:3000 --policy {} --data-dir trial",
         quoted(&args.file)
     );
+    if !args.groups.is_empty() {
+        println!("\n{RATE_LIMITER}");
+    }
     Ok(())
 }
 

@@ -60,6 +60,17 @@ fn each_setting_follows_a_comment() {
 }
 
 #[test]
+fn only_a_money_route_raises_the_question_about_a_rate_limiter() {
+    for (flags, asks) in [(&["--money", "POST /pay"][..], true), (&[], false)] {
+        let folder = tempfile::tempdir().unwrap();
+        let message = String::from_utf8(init(folder.path(), flags).stdout).unwrap();
+        for text in [message, printed(flags)] {
+            assert_eq!(text.contains("Does a rate limiter stand"), asks, "{text}");
+        }
+    }
+}
+
+#[test]
 fn references_belong_to_the_routes_just_before_them() {
     let [a, b] = ["--money=POST /a", "--money=POST /b"];
     let [x, y] = ["--reference=/x", "--reference=form:y"];
