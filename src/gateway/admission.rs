@@ -85,7 +85,9 @@ impl Gateway {
             auth: &self.shared.policy.auth,
             operation: matched.settings,
         };
-        let mut source = Source::new(caller, (&head.method, &matched.settings.name));
+        let operation = (&head.method, &matched.settings.name);
+        let mut source =
+            Source::new((&identity.tenant, &identity.credential), operation).sent_by(caller);
         if matched.settings.route.as_ref().is_none_or(Route::has_rest) {
             source = source.at(matched.path.as_deref().unwrap_or(head.uri.path()));
         }

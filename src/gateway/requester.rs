@@ -5,7 +5,7 @@
 //! would be refused. A wrong guess here only moves a refusal; it names no record.
 
 use std::hash::{Hash, Hasher};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use http::{HeaderMap, HeaderName};
 
@@ -17,9 +17,9 @@ use crate::config::{AuthSettings, OperationSettings};
 use crate::net::header_roles::{Role, is_session_cookie};
 
 /// The headers in which a load balancer names its client.
-const ADDRESS_HEADERS: [&str; 3] = ["x-forwarded-for", "forwarded", "x-real-ip"];
+const ADDRESS_HEADERS: [&str; 3] = ["x-forwarded-for", "x-real-ip", "forwarded"];
 
-/// The sender of a protected request. Its requests have the same hash.
+/// The sender of a protected request. Its hash tells it from others with the same identity.
 pub(super) struct Requester<'a> {
     pub(super) identity: &'a Identity,
     pub(super) headers: &'a HeaderMap,
@@ -31,8 +31,7 @@ pub(super) struct Requester<'a> {
 
 impl Hash for Requester<'_> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Identity { tenant, credential } = self.identity;
-        (tenant, credential).hash(state);
+        let credential = &*self.identity.credential;
 
         // An identified user stays the same caller with a new token.
         if [JWT_PREFIX, CALLER_PREFIX].iter().any(|prefix| credential.starts_with(prefix)) {
@@ -40,7 +39,7 @@ impl Hash for Requester<'_> {
         }
 
         let mut has_credential =
-            ![ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, TRUSTED_CREDENTIAL].contains(&&**credential);
+            ![ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, TRUSTED_CREDENTIAL].contains(&credential);
         for value in self.credentials() {
             value.hash(state);
             has_credential = true;
@@ -67,9 +66,17 @@ impl Requester<'_> {
 
     fn hash_address<H: Hasher>(&self, state: &mut H) {
         // A client's requests may come through several load balancers, so theirs does not count.
-        match ADDRESS_HEADERS.into_iter().find(|name| self.headers.contains_key(*name)) {
-            Some(name) => self.headers.get_all(name).iter().for_each(|line| line.hash(state)),
-            None => self.address.hash(state),
+        let Some(name) = ADDRESS_HEADERS.into_iter().find(|name| self.headers.contains_key(*name))
+        else {
+            return self.address.hash(state);
+        };
+        let lines = self.headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
+        for hop in lines.flat_map(|line| line.split(',')).map(str::trim) {
+            // Some balancers add the port, which changes with each connection.
+            match hop.parse::<SocketAddr>() {
+                Ok(address) => address.ip().hash(state),
+                Err(_) => hop.hash(state),
+            }
         }
     }
 }

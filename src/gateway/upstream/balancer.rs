@@ -46,6 +46,8 @@ pub(crate) struct Upstream {
     pub(super) accept_wait: Duration,
     /// Whether its route had already failed when this handle's request got its grant.
     pub(super) follows_failure: bool,
+    /// Whether that request's own probe got 503. Only a request that may be refused has this flag.
+    pub(super) has_failed_probe: Option<Arc<AtomicBool>>,
     /// Whether its request's timeout has been counted. Only a request that listens has this flag.
     pub(super) has_timed_out: Option<Arc<AtomicBool>>,
     /// The replica that had the previous attempt of this handle's request.
@@ -83,6 +85,7 @@ impl Upstream {
             protection: Protection::Unprotected,
             accept_wait: pool.timeouts.connect * 4 / 5,
             follows_failure: false,
+            has_failed_probe: None,
             has_timed_out: None,
             avoided: None,
             stays: false,

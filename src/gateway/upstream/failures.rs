@@ -56,6 +56,9 @@ struct State {
     trusted: VecDeque<(u64, u64)>,
     /// When a protected request last succeeded. Checks that failed before that are not believed.
     succeeded_at: Option<Instant>,
+    /// Whether a request has succeeded although the probe got 503, as behind a proxy that has no
+    /// route for `/`. The probe is then not believed until it passes.
+    is_probe_wrong: bool,
 }
 
 impl Failures {
@@ -64,7 +67,12 @@ impl Failures {
         Self {
             service: service.to_owned(),
             refused_keys: counter!(UPSTREAM_REFUSED_KEYS, "service" => service.to_owned()),
-            state: Mutex::new(State { outages, trusted: VecDeque::new(), succeeded_at: None }),
+            state: Mutex::new(State {
+                outages,
+                trusted: VecDeque::new(),
+                succeeded_at: None,
+                is_probe_wrong: false,
+            }),
         }
     }
 
@@ -78,6 +86,7 @@ impl Upstream {
     pub(crate) fn note_new_key(&mut self) -> bool {
         let outages = &self.failures.state().outages;
         self.follows_failure = outages.widest_failure(self.source).is_some();
+        self.has_failed_probe = self.follows_failure.then(Arc::default);
         self.protection == Protection::Keyed
             && (self.follows_failure || outages.is_failing(self.source))
     }
@@ -93,9 +102,15 @@ impl Upstream {
             (state.outages.widest_failure(self.source), state.succeeded_at)
         };
         let is_down = match (failure, probe) {
-            (None | Some(Failure::Rejection), _) => false,
+            (None | Some(Failure::Rejection | Failure::Limit), _) => false,
             _ if self.fails_checks_since(succeeded_at) => true,
-            (Some(Failure::Unavailable), Some(probe)) => self.is_unavailable(probe).await,
+            (Some(Failure::Unavailable), Some(probe)) => {
+                let is_unavailable = self.is_unavailable(probe).await;
+                self.has_failed_probe.iter().for_each(|flag| flag.store(is_unavailable, Relaxed));
+                let mut state = self.failures.state();
+                state.is_probe_wrong &= is_unavailable;
+                is_unavailable && !state.is_probe_wrong
+            }
             _ => false,
         };
         self.admit_as_trial(is_down)
@@ -148,7 +163,8 @@ impl Upstream {
             return;
         }
 
-        let State { outages, trusted, succeeded_at } = &mut *self.failures.state();
+        let State { outages, trusted, succeeded_at, is_probe_wrong } = &mut *self.failures.state();
+        *is_probe_wrong |= self.has_failed_probe.as_ref().is_some_and(|flag| flag.load(Relaxed));
         outages.succeeded(self.source, self.follows_failure);
         *succeeded_at = Some(Instant::now());
         if !trusted.contains(&trust_key(self.source)) {
@@ -158,7 +174,7 @@ impl Upstream {
     }
 
     fn failed(&self, replica: &Replica, failure: Failure, effect: Effect) {
-        if failure == Failure::Rejection {
+        if failure <= Failure::Limit {
             replica.health.request_succeeded(self.source, self.protection);
         } else {
             let mut others = self.peers_of(replica).filter(|other| other.index != replica.index);
@@ -182,7 +198,7 @@ impl Upstream {
 }
 
 fn trust_key(source: Source) -> (u64, u64) {
-    (source.caller, source.shape)
+    (source.identity, source.shape)
 }
 
 /// The pending result of a request. If it is dropped, a protected request was lost or timed out,
@@ -198,6 +214,7 @@ impl Report<'_> {
         let failure = match status {
             503 => Failure::Unavailable,
             500.. => Failure::Error,
+            429 if effect == Effect::Unknown => Failure::Limit,
             400.. if effect == Effect::Unknown => Failure::Rejection,
             _ => return self.upstream.succeeded(&replica),
         };

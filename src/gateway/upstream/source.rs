@@ -20,6 +20,8 @@ pub(crate) enum Protection {
 /// Digests of a request's caller, and of three ever narrower sets of requests that it belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Source {
+    /// Whom the policy has identified. Several callers may have one identity.
+    pub(super) identity: u64,
     pub(super) caller: u64,
     pub(super) operation: u64,
     /// The paths that probably have the same handler, because they differ only in IDs.
@@ -30,9 +32,15 @@ pub(crate) struct Source {
 
 impl Source {
     /// The source of a request to an operation that is one route.
-    pub(crate) fn new(caller: impl Hash, operation: impl Hash) -> Self {
+    pub(crate) fn new(identity: impl Hash, operation: impl Hash) -> Self {
+        let identity = HASHER.hash_one(identity);
         let operation = HASHER.hash_one(operation);
-        Self { caller: HASHER.hash_one(caller), operation, shape: operation, route: operation }
+        Self { identity, caller: identity, operation, shape: operation, route: operation }
+    }
+
+    /// Narrows an identity to one of its callers.
+    pub(crate) fn sent_by(self, caller: impl Hash) -> Self {
+        Self { caller: HASHER.hash_one((self.identity, caller)), ..self }
     }
 
     /// Narrows an operation that stands for many routes, as the unlisted ones or a catch-all do.

@@ -12,7 +12,8 @@
 //!
 //! - It holds back only requests on routes that have failed in it.
 //! - At first, it holds back only the caller with the most failures. It extends to everybody once
-//!   the other callers together have had half as many failures as trip it.
+//!   the other callers together have had half as many failures as trip it. The same rule holds for
+//!   identities, because one client with changing cookies looks like many callers.
 //! - It lets a *trial* request through at intervals, to notice the recovery. The worst caller, the
 //!   other callers who have failed, and everybody else each have their own trials. Bad requests
 //!   therefore cannot use up the trials of good ones.
@@ -50,8 +51,10 @@ const DOWN_TRIAL_INTERVAL: Duration = Duration::from_secs(15);
 /// What a failure suggests, from the narrowest cause to the widest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Failure {
-    /// A 4xx, which is about its caller.
+    /// Another 4xx than 429. It is about its caller, and any stranger can cause a 401.
     Rejection,
+    /// A 429, whose limit may be the caller's or the whole route's.
+    Limit,
     /// Another 5xx than 503, or no response.
     Error,
     /// A 503.
@@ -190,8 +193,8 @@ struct Streak {
     started_at: Instant,
     active_at: Instant,
     failures: u64,
-    /// Failures by caller, most first.
-    callers: Vec<(u64, u64)>,
+    callers: Ranking,
+    identities: Ranking,
     routes: Vec<u64>,
     widest: Failure,
     /// What the latest probe or health check has shown.
@@ -212,7 +215,8 @@ impl Streak {
             started_at: now,
             active_at: now,
             failures: 0,
-            callers: Vec::new(),
+            callers: Ranking::default(),
+            identities: Ranking::default(),
             routes: Vec::new(),
             widest: Failure::Rejection,
             is_down: false,
@@ -224,7 +228,6 @@ impl Streak {
 
     /// Counts a failure, and returns whether it has tripped the streak.
     fn add(&mut self, source: Source, failure: Failure, may_trip: bool) -> bool {
-        let caller = source.caller;
         let route = (self.limits.route)(source);
         if self.is_stale() {
             *self = Self::new(self.limits);
@@ -232,13 +235,8 @@ impl Streak {
         let now = Instant::now();
         (self.failures, self.active_at) = (self.failures + 1, now);
         self.widest = self.widest.max(failure);
-        if let Some((_, failures)) = self.callers.iter_mut().find(|it| it.0 == caller) {
-            *failures += 1;
-            self.callers.sort_by_key(|it| std::cmp::Reverse(it.1));
-        } else {
-            self.callers.truncate(TRACKED_MAX - 1);
-            self.callers.push((caller, 1));
-        }
+        self.callers.add(source.caller);
+        self.identities.add(source.identity);
         if self.routes.len() < TRACKED_MAX && !self.routes.contains(&route) {
             self.routes.push(route);
         }
@@ -271,7 +269,7 @@ impl Streak {
         let Some(latest) = self.trials[group as usize] else { return Some(self.first_trial_at) };
         let is_rarer = matches!(group, Group::WorstCaller)
             && !self.is_down
-            && self.is_widespread()
+            && self.is_widespread(&self.callers)
             && Some(latest) >= self.tripped_at;
         let intervals = if is_rarer { WORST_CALLER_INTERVALS } else { 1 };
         Some(latest + self.trial_interval(latest) * intervals)
@@ -289,28 +287,28 @@ impl Streak {
         if self.is_stale() || !(self.is_down || self.tripped_at.is_some()) {
             return None;
         }
-        let group = match self.callers.iter().position(|it| it.0 == source.caller) {
+        let group = match self.callers.position(source.caller) {
             Some(0) => Group::WorstCaller,
             Some(_) => Group::FailedCallers,
             None => Group::OtherCallers,
         };
         let has_failed = || self.routes.contains(&(self.limits.route)(source));
-        (self.is_down || (has_failed() && self.extends_to(group))).then_some(group)
+        (self.is_down || (has_failed() && self.extends_to(source))).then_some(group)
     }
 
-    fn extends_to(&self, group: Group) -> bool {
-        match group {
-            Group::WorstCaller => true,
+    fn extends_to(&self, source: Source) -> bool {
+        let covers = |ranking: &Ranking, key| match (ranking.position(key), self.widest) {
+            (Some(0), _) => true,
+            (None, Failure::Rejection) => false,
             // A few clients that exceed their own rate limits show nothing about the others.
-            Group::OtherCallers if self.widest == Failure::Rejection => {
-                self.callers.len() as u64 >= self.limits.failures
-            }
-            Group::FailedCallers | Group::OtherCallers => self.is_widespread(),
-        }
+            (None, Failure::Limit) => ranking.0.len() as u64 >= self.limits.failures,
+            _ => self.is_widespread(ranking),
+        };
+        covers(&self.callers, source.caller) && covers(&self.identities, source.identity)
     }
 
-    fn is_widespread(&self) -> bool {
-        let worst = self.callers.first().map_or(0, |it| it.1);
+    fn is_widespread(&self, ranking: &Ranking) -> bool {
+        let worst = ranking.0.first().map_or(0, |(_, failures)| *failures);
         2 * (self.failures - worst) >= self.limits.failures
     }
 
@@ -327,5 +325,25 @@ impl Streak {
     fn is_stale(&self) -> bool {
         let shortest = (self.limits.trial_interval)(Duration::ZERO) * IDLE_INTERVALS_MAX;
         self.active_at.elapsed() > shortest.max(self.trial_interval(self.active_at) * 2)
+    }
+}
+
+/// Callers or identities with their failures, most first.
+#[derive(Default)]
+struct Ranking(Vec<(u64, u64)>);
+
+impl Ranking {
+    fn position(&self, key: u64) -> Option<usize> {
+        self.0.iter().position(|(own, _)| *own == key)
+    }
+
+    fn add(&mut self, key: u64) {
+        if let Some(position) = self.position(key) {
+            self.0[position].1 += 1;
+            self.0.sort_by_key(|(_, failures)| std::cmp::Reverse(*failures));
+        } else {
+            self.0.truncate(TRACKED_MAX - 1);
+            self.0.push((key, 1));
+        }
     }
 }

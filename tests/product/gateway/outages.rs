@@ -186,6 +186,12 @@ fn first_trial_ends_the_refusals_of_a_probe_that_always_fails() {
         for _ in 0..3 {
             assert_eq!(shop.pay(PAY, &fresh_key()).await.status, 201);
         }
+
+        // The probe has proved wrong, so the next 503 refuses nobody.
+        shop.behave(|_| 503);
+        assert_eq!(shop.pay(PAY, "second").await.code(), "outcome-unknown");
+        shop.behave(|head| if head.method == Method::POST { 201 } else { 503 });
+        assert_eq!(shop.pay(PAY, &fresh_key()).await.status, 201);
     });
 }
 

@@ -32,7 +32,7 @@ async fn pay(upstream: &Upstream, statuses: &[u16]) -> Option<u16> {
     }
     let replica = upstream.ranked().remove(0);
     let (_request, status) = (replica.health.begin(), statuses[replica.index]);
-    let effect = if status == 429 { Effect::Unknown } else { Effect::Store };
+    let effect = if matches!(status, 401 | 429) { Effect::Unknown } else { Effect::Store };
     Report { upstream, replica: Some(replica) }.responded(status, effect);
     Some(status)
 }
@@ -42,7 +42,7 @@ async fn traffic(callers: impl Fn(usize) -> Upstream, statuses: &[u16]) -> (usiz
     let (mut failed, mut refused) = (0, 0);
     for number in 0..120 {
         let status = pay(&callers(number), statuses).await;
-        failed += usize::from(status >= Some(429));
+        failed += usize::from(status >= Some(401));
         refused += usize::from(status.is_none());
     }
     (failed, refused)
@@ -206,13 +206,31 @@ async fn refusal_names_the_time_until_the_next_trial() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn blocked_4xx_refuses_its_caller_and_others_only_if_many_get_it() {
+async fn blocked_429_refuses_its_caller_and_others_only_if_many_get_it() {
     for (callers, is_other_admitted) in [(1, true), (3, true), (1000, false)] {
         let service = service(2);
         let (blocked, _) = traffic(|number| caller(&service, number % callers), &[429; 2]).await;
         assert!((9..20).contains(&blocked), "{callers}: {blocked}");
         assert_eq!(caller(&service, 1000).admits_new_key(), is_other_admitted, "{callers}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocked_401s_of_strangers_refuse_nobody_else() {
+    let service = service(1);
+    assert_eq!(traffic(|number| caller(&service, number), &[401]).await, (120, 0));
+    assert!(traffic(|_| caller(&service, 0), &[401]).await.1 > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_of_one_identity_shut_out_no_other_identity() {
+    let service = service(1);
+    let user = |number: usize| {
+        let source = Source::new(0_usize, "pay").sent_by(number);
+        service.clone().with_source(source, Protection::Keyed)
+    };
+    assert!(traffic(user, &[500]).await.1 > 0);
+    assert!((0..10).all(|_| caller(&service, 1).admits_new_key()));
 }
 
 #[tokio::test(start_paused = true)]
