@@ -85,7 +85,8 @@ impl<'a> Edit<'a> {
         let heading = edits::heading(*version, author);
         let is_current = self.wanted.lines().next() == Some(heading.as_str());
         let base = if is_current { text.as_str() } else { self.previous };
-        let undone = edits::undone(base, text, self.wanted, author == AUTHOR);
+        let is_deployed = author == AUTHOR && self.follows_only_deployments(backend).await?;
+        let undone = edits::undone(base, text, self.wanted, is_deployed);
         if !undone.is_empty() {
             return Ok(Some(format!(
                 "{author:?} has applied version {version} since, and it would undo changes to {}",
@@ -103,5 +104,15 @@ impl<'a> Edit<'a> {
                 named(&dropped)
             )
         }))
+    }
+
+    /// Whether every replaced version since the saved copy has come from a node's file. Otherwise a
+    /// file may only have carried an operator's change along.
+    async fn follows_only_deployments(&self, backend: &Store) -> Result<bool, ApplyError> {
+        let Some(copy) = policy::newest_earlier_version(backend, self.previous).await? else {
+            return Ok(false);
+        };
+        let history = backend.policy_history();
+        Ok(history.iter().all(|earlier| earlier.version <= copy || earlier.author == AUTHOR))
     }
 }

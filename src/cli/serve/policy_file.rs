@@ -25,7 +25,7 @@ use crate::cli::read_text;
 use crate::server::client_gate::ClientGate;
 use crate::server::runtime::{PolicyVersion, ProcessContext};
 use crate::service::backend::{Store, latest_metadata};
-use crate::service::policy::ApplyError;
+use crate::service::policy::{ApplyError, edits};
 use crate::telemetry::metrics::process::POLICY_FILE_UNAPPLIED;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -49,6 +49,7 @@ pub(super) struct PolicyFile {
     path: PathBuf,
     text: String,
     history: FileHistory,
+    is_edited: bool,
 }
 
 /// The running node that applies the file.
@@ -68,16 +69,15 @@ struct Revision {
 impl PolicyFile {
     pub(super) fn new(path: &Path, text: &str, data_dir: &Path) -> Self {
         let history = FileHistory::load(data_dir, text);
-        Self { path: path.to_owned(), text: text.to_owned(), history }
-    }
-
-    fn is_edited(&self) -> bool {
-        self.text != self.history.latest()
+        // A new export of `policy show` is an edit of its version, whatever the saved copy has.
+        let is_edited = Edit::between(history.latest(), text).is_some()
+            || edits::shown_version(history.latest()) != edits::shown_version(text);
+        Self { path: path.to_owned(), text: text.to_owned(), history, is_edited }
     }
 
     /// The gate with which the node starts.
     pub(super) fn gate(&self) -> ClientGate {
-        if self.is_edited() { ClientGate::closed(APPLYING) } else { ClientGate::default() }
+        if self.is_edited { ClientGate::closed(APPLYING) } else { ClientGate::default() }
     }
 
     /// Applies an edit, opens the gate once all `listeners` may serve, and keeps the saved copies
@@ -89,7 +89,7 @@ impl PolicyFile {
         listeners: Vec<PolicyVersion>,
     ) {
         let node = Node { backend, context, listeners };
-        if self.is_edited() {
+        if self.is_edited {
             Box::pin(self.deploy(&node)).await;
         } else if self.history.has_refusal() {
             set_unapplied(true);

@@ -21,8 +21,8 @@ pub(crate) fn shown_version(text: &str) -> Option<u64> {
 /// The settings that changed from `base` to `active`, and have yet another value in `edited`.
 ///
 /// A node that was down for one deployment starts with the file of the next, and both may have
-/// changed one setting. So if `active` was `deployed` from a file too, the edit's own value wins,
-/// unless it gives more access.
+/// changed one setting. So if every version since `base` was `deployed` from a file too, the edit's
+/// own value wins, unless it gives more access.
 pub(crate) fn undone(base: &str, active: &str, edited: &str, deployed: bool) -> Vec<String> {
     let changed_since = changed_paths(base, active);
     let superseding = if deployed { changed_paths(base, edited) } else { BTreeSet::new() };

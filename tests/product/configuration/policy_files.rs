@@ -150,6 +150,21 @@ fn node_that_missed_a_deployment_serves_with_the_next() {
 }
 
 #[test]
+fn file_undoes_no_change_of_an_operator_that_a_deployment_has_carried_along() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let release = |days| of(&["a"]) + &retention(days);
+        let mut cluster = Setup::new(release(2), upstream.address).start().await;
+        apply(&cluster, &release(30), "").await.unwrap();
+        restart_until_ready(&mut cluster, 0, &(release(30) + REFUNDS)).await;
+        assert_eq!(gauge(&cluster, 0, UNAPPLIED).await, Some(0));
+
+        restart_until_ready(&mut cluster, 1, &(release(3) + REFUNDS)).await;
+        assert_eq!(gauge(&cluster, 1, UNAPPLIED).await, Some(1));
+    });
+}
+
+#[test]
 fn outdated_policy_is_applied_only_with_consent() {
     run(async {
         let upstream = Upstream::start().await;
