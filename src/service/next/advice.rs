@@ -15,11 +15,16 @@ const RATE_LIMITER: &str = "If your own rate limiter sent this 429, let it add \
     Idempotency-Outcome: retryable, or move it in front of oncegate. If no handler can pass on a \
     provider's 429, you can instead add \"429\" = \"release\" to the route's \"store\" rules.";
 
+/// The same for an API that is slow to check a credential.
+const SLOW_DENIAL: &str = "A 401 or 403 that takes a second or more may be a provider's. If your \
+    API refused the caller itself, let it add Idempotency-Outcome: retryable to such responses.";
+
 pub(crate) fn advice(reason: Reason, generation: &Generation) -> String {
     let next_step = next_step(reason, generation);
     let is_blocked = matches!(reason, Reason::OutcomeUnknown | Reason::Lookup | Reason::Expires);
     match generation.cause() {
         Cause::UpstreamStatus(429) if is_blocked => format!("{next_step} {RATE_LIMITER}"),
+        Cause::UpstreamStatus(401 | 403) if is_blocked => format!("{next_step} {SLOW_DENIAL}"),
         _ => next_step.to_owned(),
     }
 }

@@ -150,6 +150,9 @@ fn payment_that_passes_on_a_providers_refusal_runs_once() {
             (path, api.executions(&key))
         });
         assert_eq!(join_all(twice).await, cases);
+
+        let listed = Admin("ops", cluster.api(0)).get("records?state=indeterminate").await;
+        assert_eq!(listed.to_string().matches("takes a second or more").count(), 2, "{listed}");
     });
 }
 
