@@ -73,8 +73,11 @@ pub(super) fn rejection(intent: &Intent) -> Response {
             graphql_error(["invalid-jwt", "invalid-headers"][intent.form % 2], REJECTED)
         }
         Route::Event => Response::json(200, &json!({ "status": "RETRY", "reason": REJECTED })),
-        _ => Response::json([401, 429, 503][intent.form % 3], &json!({ "error": REJECTED }))
-            .with("ratelimit-remaining", "0"),
+        _ => {
+            let status = [401, 429, 503][intent.form % 3];
+            let refusal = Response::json(status, &json!({ "error": REJECTED }));
+            if status == 429 { refusal.with("idempotency-outcome", "retryable") } else { refusal }
+        }
     }
 }
 
