@@ -20,6 +20,7 @@ import sys
 import threading
 import time
 from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 BRIDGE = "10.77.0.1"
@@ -215,7 +216,7 @@ class Upstream(http.server.BaseHTTPRequestHandler):
 
     def do_GET(self):
         """The guide's lookup."""
-        order = self.path.partition("?order_id=")[2]
+        order = dict(parse_qsl(urlsplit(self.path).query)).get("order_id", "")
         self.respond(200, json.dumps({"paid": order_body(order) in executed_bodies}).encode())
 
     def respond(self, status, body):

@@ -39,7 +39,12 @@ fn with_short_timeouts(text: &str) -> String {
         let word = piece.trim_end_matches(is_separator);
         shorten(word) + &piece[word.len()..]
     };
-    text.split_inclusive(is_separator).map(shorten_piece).collect()
+    // To nginx, `16m` is also a size.
+    let shorten_line = |line: &str| match line.contains("_size") {
+        true => line.to_owned(),
+        false => line.split_inclusive(is_separator).map(shorten_piece).collect(),
+    };
+    text.split_inclusive('\n').map(shorten_line).collect()
 }
 
 /// Sends a request, and checks that it executes once unless it is a read.

@@ -63,11 +63,16 @@ fn status_that_is_passed_on_after_an_effect_fails() {
         );
         for name in DENIED {
             ordinary.passed(false).has(name, "ran twice", "answer 502");
-            money.passed(false).has(name, "ran twice", "answer 502");
             deduplicated.passed(false).has(name, "lost an effect", "answer 502");
         }
         ordinary.has("503 from POST /messages", "ran twice", "");
         ordinary.has("503 after POST /messages", "ran twice", "");
+
+        // A payment's key is released only by a prompt 401 or 403.
+        for name in &DENIED[..2] {
+            money.passed(false).has(name, "ran twice", "answer 502");
+        }
+        money.has("429 from POST /messages", WAITS, "");
         money.has("503 from POST /messages", WAITS, "");
     });
 }
