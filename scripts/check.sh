@@ -4,12 +4,12 @@
 # usage: scripts/check.sh [PART]     (default: static and tests)
 #   static       lint and project
 #     lint       formatting, linters and clippy
-#     project    the manual, rustdoc, cargo-deny, the benchmark tools, and clippy without test features
+#     project    the manual, cargo-deny, the benchmark tools, and clippy without test features
 #   tests        pool and readme, which need the programs of .ci/install
 #     pool       the Rust tests, including those that need other programs
 #     readme     the README's two commands
 #   quick-build  only builds what those commands need, so that CI can do that while other tests wait
-# Environment: EXHAUSTIVE=1 adds repeated combinations, and tests the benchmark tools even if they are unchanged.
+# Environment: EXHAUSTIVE=1 adds rustdoc, repeated combinations, .ci/release-only and unchanged benchmark tools.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH=$PATH:${ONCEGATE_TOOLS:-$PWD/.oncegate/tools}/bin
@@ -71,7 +71,7 @@ project() {
     step "benchmark tools" benchmark_tools
     # Test targets enable the feature `testing`, so only this run sees the code that is released.
     step "clippy, as released" cargo clippy --workspace --locked --quiet -- -D warnings
-    step "rustdoc" documentation_comments
+    [[ ${EXHAUSTIVE-} != 1 ]] || step "rustdoc" documentation_comments
 }
 
 # Running the README's own command keeps the README from promising another.
@@ -87,6 +87,8 @@ nextest() {
     unwanted=$(cargo nextest list --workspace --locked --cargo-quiet --run-ignored only --message-format json |
         jq -j '."rust-suites"[] | select(."binary-name" != "product") | .testcases | to_entries[]
             | select(.value.ignored) | " | test(=\(.key))"')
+
+    [[ ${EXHAUSTIVE-} == 1 ]] || unwanted+=$(sed -n 's,^[^#].*, | test(/&/),p' .ci/release-only | tr -d '\n')
 
     # The README's command runs the guarantees.
     rm -f "$report"

@@ -14,7 +14,7 @@ exempt=(':!tests/clients/stripe_sdk.py'
     ':!scripts/'{netns,partition,pause,powercut,reorder,upgrade}.sh)
 files() { git ls-files -z --cached --others --exclude-standard -- "$@" "${exempt[@]}"; }
 
-files '*.sh' .ci ':!.ci/allowed-skips' ':!bench' | xargs -0 shellcheck
+files '*.sh' .ci ':!.ci/allowed-skips' ':!.ci/release-only' ':!bench' | xargs -0 shellcheck
 # bench/servers is checked as part of the script that sources it.
 shellcheck --external-sources --check-sourced bench/*.sh
 files '*.py' ':!sdk' ':!examples' | xargs -0r ruff check --no-cache --quiet
