@@ -88,7 +88,11 @@ class Cluster:
                 cluster = {{ name = "sdk", shards = 3, secret_file = "secret", peers = [{peers}] }}
                 node = {{ id = {n + 1}, data_dir = "data-{n}", peer_listen = "{peer[n]}" }}
                 api = {{ listen = "{api[n]}" }}
-                gateway = {{ listen = "{gateway[n]}", upstream = "{upstream}" }}
+                [gateway]
+                listen = "{gateway[n]}"
+                upstream = "{upstream}"
+                # The limit of middleware, so that the tests can compare the two.
+                max_request_body = "1MiB"
             """)
 
     def start(self):
