@@ -129,7 +129,9 @@ impl MetadataService {
         loop {
             let deadline = until.min(clock::now() + CHUNK_TIMEOUT);
             match self.propose(base, MetaCommand::Stage(chunk.clone()), deadline).await {
-                Err(SubmitError::Lost | SubmitError::TimedOut) if clock::now() < until => {
+                Err(SubmitError::Lost | SubmitError::TimedOut | SubmitError::NoLeader)
+                    if clock::now() < until =>
+                {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 result => return result,

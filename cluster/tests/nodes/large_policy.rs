@@ -1,7 +1,7 @@
 //! A policy of the maximum size reaches nodes and gateways through the log and through snapshots.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use cluster::features::SUPPORTED;
 use cluster::meta::{Change, POLICY_BYTES_MAX, PolicyDocument, Refusal};
@@ -25,6 +25,29 @@ async fn apply(client: &Client, policy: &PolicyDocument) -> Result<u64, Refusal>
 fn has(client: &Client, expected: &PolicyDocument) -> bool {
     let meta = client.meta().borrow().clone();
     meta.policy.as_ref().is_some_and(|it| it.text == expected.text && it.terms == expected.terms)
+}
+
+#[tokio::test]
+async fn upload_waits_for_a_leader_until_its_own_deadline() {
+    let mut cluster = Cluster::started(3, 1).await;
+    let remote = Remote::start(super::remote::config(&cluster), Arc::new(SystemClock));
+    let gateway = remote.client();
+    until("the feature version is active", || gateway.features().active == SUPPORTED).await;
+    until("the gateway has a policy", || gateway.meta().borrow().policy.is_some()).await;
+    for node in 0..3 {
+        cluster.stop(node).await;
+    }
+
+    let policy = PolicyDocument { text: "#\n".repeat(1 << 20), ..policy(Default::default()) };
+    let restart = async {
+        // The outage outlasts the timeout of a chunk.
+        tokio::time::sleep(Duration::from_secs(7)).await;
+        for node in 0..3 {
+            cluster.start(node).await.unwrap();
+        }
+    };
+    let (applied, ()) = tokio::join!(apply(gateway, &policy), restart);
+    assert!(applied.is_ok(), "{applied:?}");
 }
 
 #[tokio::test]
