@@ -10,6 +10,7 @@ pub(crate) mod keys;
 pub(crate) mod natural_keys;
 mod on_call;
 pub(crate) mod order_search;
+mod pairs;
 pub(crate) mod quota;
 pub(crate) mod reconciler;
 pub(crate) mod reconciler_identity;

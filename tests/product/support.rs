@@ -14,6 +14,7 @@ pub(crate) mod signer;
 pub(crate) mod sso;
 pub(crate) mod tools;
 pub(crate) mod upstream;
+pub(crate) mod verdicts;
 
 use std::future::Future;
 use std::time::{Duration, Instant};

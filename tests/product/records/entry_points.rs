@@ -2,21 +2,18 @@
 
 mod responses;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
-use std::process::Command;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use ::http::Method;
-use base64::prelude::{BASE64_STANDARD, Engine};
-use serde_json::{Value, json};
 
 use crate::support::cluster::{Cluster, Setup};
-use crate::support::http::{HttpResponse, claims, send};
+use crate::support::http::claims;
 use crate::support::policy::{api_key, policy};
 use crate::support::upstream::Upstream;
-use crate::support::{fresh_key, run_within, until};
+use crate::support::verdicts::{Request, ShadowVerdicts, problem_code, response_in};
+use crate::support::{fresh_key, run_within};
 
 const JSON: &str = "application/json";
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -81,27 +78,13 @@ const HEADS: [(bool, &[(&str, &str)]); 7] = [
     (true, &[("authorization", "Bearer other")]),
 ];
 
-#[derive(Debug)]
-struct Request {
-    target: String,
-    headers: Vec<(&'static str, String)>,
-    body: String,
-}
-
-impl Request {
-    fn new(target: &str, (is_known, more): (bool, &[(&'static str, &str)]), body: Body) -> Self {
-        let (key, fill) = (fresh_key(), "x".repeat(BODY_BYTES_MAX));
-        let mut headers = vec![("content-type", body.0.to_owned())];
-        headers.extend(is_known.then(|| ("authorization", format!("Bearer {}", api_key("a")))));
-        headers.extend(more.iter().map(|(name, value)| (*name, value.replace("KEY", &key))));
-        let body = body.1.replace("KEY", &key).replace("FILL", &fill);
-        Self { target: target.to_owned(), headers, body }
-    }
-
-    async fn send(&self, cluster: &Cluster) -> Result<HttpResponse, String> {
-        let headers = Vec::from_iter(self.headers.iter().map(|(name, it)| (*name, it.as_str())));
-        send(cluster.gateway(0), Method::POST, &self.target, &headers, self.body.clone()).await
-    }
+fn new_request(target: &str, (is_known, more): (bool, &[(&str, &str)]), body: Body) -> Request {
+    let (key, fill) = (fresh_key(), "x".repeat(BODY_BYTES_MAX));
+    let mut headers = vec![("content-type".to_owned(), body.0.to_owned())];
+    headers.extend(is_known.then(|| ("authorization".into(), format!("Bearer {}", api_key("a")))));
+    headers.extend(more.iter().map(|&(name, value)| (name.into(), value.replace("KEY", &key))));
+    let body = body.1.replace("KEY", &key).replace("FILL", &fill);
+    Request { method: Method::POST, target: target.to_owned(), headers, body }
 }
 
 /// One policy, enforced by one cluster and observed by another. All verdicts are given in the words
@@ -110,11 +93,7 @@ struct EntryPoints {
     upstream: Upstream,
     enforcing: Cluster,
     observing: Cluster,
-    counted: Mutex<BTreeMap<String, String>>,
-}
-
-fn problem_code(header: &str) -> String {
-    header.split(';').next().unwrap().to_owned()
+    verdicts: ShadowVerdicts,
 }
 
 impl EntryPoints {
@@ -126,61 +105,39 @@ impl EntryPoints {
             Setup { gateway, ..Setup::single(text, upstream.address) }.start()
         };
         let (enforcing, observing) = tokio::join!(start("enforce"), start("shadow"));
-        Self { upstream, enforcing, observing, counted: Mutex::default() }
+        Self { upstream, enforcing, observing, verdicts: ShadowVerdicts::default() }
     }
 
     async fn gateway(&self, request: &Request) -> String {
         let before = self.upstream.ledger().len();
-        let response = request.send(&self.enforcing).await;
+        let response = request.send(self.enforcing.gateway(0)).await;
         match self.upstream.ledger().get(before) {
             Some(execution) if execution.fence > 0 => "new".to_owned(),
             Some(_) => "keyless".to_owned(),
             None if response.as_ref().unwrap().is_replay() => "replay".to_owned(),
-            None => problem_code(response.unwrap().header("idempotency-problem").unwrap()),
+            None => problem_code(&response.unwrap()).unwrap(),
         }
     }
 
     async fn shadow(&self, request: &Request) -> String {
         let before = self.upstream.ledger().len();
-        let response = request.send(&self.observing).await;
+        let response = request.send(self.observing.gateway(0)).await;
         assert_eq!(self.upstream.ledger().len(), before + 1, "{request:?} {response:?}");
         self.next_verdict().await.replace("keyless-twin", "keyless")
     }
 
-    /// Waits until one of shadow mode's counters changes.
     async fn next_verdict(&self) -> String {
-        let verdict = Mutex::new(None);
-        until("a verdict is counted", || async {
-            let metrics = send(self.observing.api(0), Method::GET, "/metrics", &[], "").await;
-            let (text, mut counted) = (metrics.unwrap().text(), self.counted.lock().unwrap());
-            let lines = text.lines().filter(|it| it.starts_with("oncegate_gateway_shadow_total"));
-            let changed = lines.filter_map(|it| it.rsplit_once(' ')).find(|&(series, count)| {
-                counted.insert(series.into(), count.into()).as_deref().unwrap_or("0") != count
-            });
-            *verdict.lock().unwrap() =
-                changed.and_then(|it| it.0.rsplit('"').nth(1)).map(String::from);
-            changed.is_some()
-        })
-        .await;
-        verdict.into_inner().unwrap().unwrap()
+        self.verdicts.next(self.observing.api(0)).await.0
     }
 
     async fn middleware(&self, request: &Request) -> String {
-        // Middleware omits a body that exceeds its limit.
-        let body = Some(&request.body).filter(|it| it.len() <= BODY_BYTES_MAX);
-        let claim = json!({"caller": "alice", "attempt": fresh_key(), "method": "POST",
-            "target": request.target, "headers": request.headers,
-            "body_base64": body.map(|it| BASE64_STANDARD.encode(it))});
+        let claim = request.claim(Some("alice"), BODY_BYTES_MAX);
         let decision =
             claims(self.enforcing.api(0), "a", "/v1/claims/http", &claim).await.unwrap().json();
         match decision["state"].as_str().unwrap() {
             "claimed" => "new".to_owned(),
             "pass" => "keyless".to_owned(),
-            _ => {
-                let mut lines = decision["response"]["headers"].as_array().unwrap().iter();
-                let problem = lines.find(|it| it[0] == "idempotency-problem").unwrap();
-                problem_code(problem[1].as_str().unwrap())
-            }
+            _ => problem_code(&response_in(&decision)).unwrap(),
         }
     }
 }
@@ -188,13 +145,7 @@ impl EntryPoints {
 fn explain(operation: &str, request: &Request) -> String {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, policy(&["a"], operation)).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_oncegate"));
-    command.args(["policy", "explain", "--json"]).arg(file.path());
-    command.args(["POST", &request.target, &format!("--body={}", request.body)]);
-    command.args(request.headers.iter().map(|(name, value)| format!("-H{name}: {value}")));
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let report = request.explain(env!("CARGO_BIN_EXE_oncegate").as_ref(), file.path()).unwrap();
     match report["action"].as_str().unwrap() {
         "protect" => "new".to_owned(),
         "pass" => "keyless".to_owned(),
@@ -238,7 +189,7 @@ fn assert_agreement(operations: &[(&str, &[Body])]) {
         for (row, (operation, path, bodies)) in table.iter().enumerate() {
             for (body, other) in bodies.iter().zip(HEADS[2..].iter().cycle().skip(row)) {
                 for head in [HEADS[0], HEADS[1], *other] {
-                    let request = Request::new(path, head, *body);
+                    let request = new_request(path, head, *body);
                     verdicts.insert(common_verdict(&points, operation, &request).await);
                 }
             }
@@ -272,9 +223,9 @@ fn entry_points_give_a_spelling_its_route_beside_any_catch_all() {
         for (row, operations) in tables.iter().enumerate() {
             for spelling in ["pay/", "PAY", "/pay"] {
                 let target = format!("/{row}/{spelling}");
-                let keyless = Request::new(&target, HEADS[0], (JSON, "{}"));
+                let keyless = new_request(&target, HEADS[0], (JSON, "{}"));
                 assert_eq!(common_verdict(&points, operations, &keyless).await, "key-missing");
-                let first = Request::new(&target, HEADS[0], FIELDS[0]);
+                let first = new_request(&target, HEADS[0], FIELDS[0]);
                 assert_eq!(common_verdict(&points, operations, &first).await, "new");
                 let retry = Request { target: format!("/{row}/pay"), ..first };
                 assert_eq!(points.gateway(&retry).await, "replay", "{operations}{target}");

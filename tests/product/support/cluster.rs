@@ -91,7 +91,8 @@ impl Setup {
             }
             fs::write(folder.path().join(format!("{id}.toml")), text).unwrap();
         }
-        Cluster { folder, nodes, environment: Vec::new(), links }
+        let binary = env!("CARGO_BIN_EXE_oncegate").into();
+        Cluster { folder, nodes, binary, environment: Vec::new(), links }
     }
 }
 
@@ -104,6 +105,8 @@ fn peers(nodes: &[Node], links: Option<&Links>, from: usize) -> Vec<SocketAddr> 
 pub(crate) struct Cluster {
     pub(crate) folder: TempDir,
     pub(crate) nodes: Vec<Node>,
+    /// The program of the nodes and of [`Cluster::cli`].
+    pub(crate) binary: PathBuf,
     /// Variables for the nodes and for [`Cluster::cli`].
     pub(crate) environment: Vec<(&'static str, &'static str)>,
     links: Option<Links>,
@@ -195,7 +198,7 @@ impl Cluster {
         let id = index + 1;
         let log =
             File::options().create(true).append(true).open(self.file(format!("{id}.log"))).unwrap();
-        let process = Command::new(env!("CARGO_BIN_EXE_oncegate"))
+        let process = Command::new(&self.binary)
             .arg("serve")
             .arg("--config")
             .arg(self.file(format!("{id}.toml")))
@@ -250,7 +253,7 @@ impl Cluster {
     /// Runs `oncegate` in the cluster's folder as the admin "ops". Returns its standard output, or
     /// all of its output if it fails.
     pub(crate) async fn cli(&self, arguments: &str) -> Result<String, String> {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_oncegate"));
+        let mut command = Command::new(&self.binary);
         command.args(arguments.split(' ')).current_dir(&self.folder).env("ONCEGATE_TOKEN", "ops");
         command.envs(self.environment.clone());
         let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();

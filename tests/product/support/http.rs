@@ -73,7 +73,9 @@ pub(crate) async fn send_over(
         handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
     let connection = tokio::spawn(connection);
     let mut request = Request::builder().method(method).uri(target);
-    request = request.header("host", address.to_string());
+    if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host")) {
+        request = request.header("host", address.to_string());
+    }
     for (name, value) in headers {
         request = request.header(*name, *value);
     }

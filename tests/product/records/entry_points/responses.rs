@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 
-use super::{EntryPoints, HEADS, JSON, Request, operation};
+use super::{EntryPoints, HEADS, JSON, Request, new_request, operation};
 use crate::support::upstream::{Reply, whole};
 use crate::support::{run, until};
 
@@ -55,7 +55,7 @@ async fn assert_retries(cases: &[Case]) {
     });
     let points = EntryPoints::start(&String::from_iter(operations)).await;
     for (row, &(_, response, retry)) in cases.iter().enumerate() {
-        let request = Request::new(&format!("/{row}"), HEADS[1], (JSON, CALL));
+        let request = new_request(&format!("/{row}"), HEADS[1], (JSON, CALL));
         points.upstream.on(&request.target, move |_, _| response());
         for expected in ["new", retry] {
             assert_eq!(points.gateway(&request).await, expected, "gateway, row {row}");
@@ -101,9 +101,9 @@ fn shadow_mode_predicts_a_replay_after_the_client_gives_up() {
     run(async {
         let settings = "wait = '30s'\nfingerprint = { ignore = ['query:hold'] }";
         let points = EntryPoints::start(&operation("/0", settings)).await;
-        let request = Request::new("/0?hold=100000", HEADS[1], (JSON, "{}"));
+        let request = new_request("/0?hold=100000", HEADS[1], (JSON, "{}"));
         tokio::select! {
-            response = request.send(&points.observing) => panic!("{response:?}"),
+            response = request.send(points.observing.gateway(0)) => panic!("{response:?}"),
             () = until("it executes", || async { !points.upstream.ledger().is_empty() }) => {}
         }
         assert_eq!(points.next_verdict().await, "new");
