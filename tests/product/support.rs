@@ -45,11 +45,11 @@ pub(crate) async fn until<F: Future<Output = bool>>(what: &str, mut condition: i
 
 /// How often a test repeats itself: `usual` times, or `exhaustive` times with `EXHAUSTIVE=1`.
 pub(crate) fn repetitions(usual: usize, exhaustive: usize) -> usize {
-    if std::env::var_os("EXHAUSTIVE").is_some_and(|value| value == "1") {
-        exhaustive
-    } else {
-        usual
-    }
+    if is_exhaustive() { exhaustive } else { usual }
+}
+
+pub(crate) fn is_exhaustive() -> bool {
+    std::env::var_os("EXHAUSTIVE").is_some_and(|value| value == "1")
 }
 
 /// A key that no other test uses.

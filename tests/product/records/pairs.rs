@@ -35,8 +35,8 @@ use self::entry_point::EntryPoint;
 use self::table::Row;
 use crate::support::run_within;
 
-/// Most of a node's time is spent waiting for its start or its disk.
-const BATCHES_AT_ONCE: usize = 12;
+/// Enough to keep two cores busy while some nodes wait for their start or their disk.
+const BATCHES_AT_ONCE: usize = 5;
 
 /// A row that an entry point has not answered as expected.
 struct Failure<'a> {

@@ -34,7 +34,6 @@ pub(super) struct ExpectedError {
     context: Option<Vec<String>>,
     differs: Option<Vec<String>>,
     differs_in: Option<Vec<String>>,
-    other_operation: Option<String>,
     /// Texts that its `detail` has.
     #[serde(default)]
     mentions: Vec<String>,
@@ -106,7 +105,6 @@ impl ExpectedError {
         let expected = members(&json!({
             "executed": self.executed, "cause": self.cause, "context": self.context,
             "differs": self.differs, "differs_in": self.differs_in,
-            "other_operation": self.other_operation,
         }));
         if members(problem) != expected {
             return Err(format!("expected the error {expected}, got {}", members(problem)));
@@ -141,7 +139,7 @@ fn problem_of(response: &HttpResponse) -> Value {
 
 /// The members that a row pins.
 fn members(problem: &Value) -> Value {
-    let names = ["executed", "cause", "context", "differs", "differs_in", "other_operation"];
+    let names = ["executed", "cause", "context", "differs", "differs_in"];
     let members = names.into_iter().map(|name| (name.to_owned(), problem[name].clone()));
     Value::Object(Map::from_iter(members.filter(|(_, value)| !value.is_null())))
 }

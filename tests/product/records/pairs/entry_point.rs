@@ -14,11 +14,14 @@ use super::node::{MIDDLEWARE_TENANT, Node, metric};
 use super::request::Draft;
 use super::table::{Became, Row};
 use crate::support::http::{HttpResponse, claims};
-use crate::support::until;
 use crate::support::verdicts::{Request, response_in};
+use crate::support::{is_exhaustive, until};
 
 /// Counts the commands that have entered a node's log.
 const COMMANDS: &str = "oncegate_entry_commands_sum";
+
+/// About what a commit takes. Metrics are costly, and reading them sooner is usually in vain.
+const BEFORE_POLLING: Duration = Duration::from_millis(8);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -82,7 +85,8 @@ impl EntryPoint {
             // It knows one policy.
             Self::Explain => row.policy_between.is_none(),
         };
-        applies && !row.skip.contains(&self)
+        let is_left_to_full_run = row.is_variation && self != Self::Gateway && !is_exhaustive();
+        applies && !row.skip.contains(&self) && !is_left_to_full_run
     }
 
     /// Sends a request until the node decides it.
@@ -139,6 +143,7 @@ async fn through_shadow_mode(node: &mut Node, request: &Request) -> Attempt {
         return attempt;
     }
 
+    tokio::time::sleep(BEFORE_POLLING).await;
     // The exporter reads counters before summaries, so these metrics include the claim.
     let (verdict, metrics) = node.verdicts.next(node.api()).await;
     attempt.answer = Answer::of_shadow_verdict(&verdict);
@@ -201,6 +206,7 @@ impl Attempt {
                 assert!(reply.send(response.clone()).is_ok(), "the gateway has stopped waiting");
                 client.await.unwrap().unwrap();
                 if let Some(before) = commands {
+                    tokio::time::sleep(BEFORE_POLLING).await;
                     let is_recorded = async || node.metric(COMMANDS).await > before;
                     until("shadow mode records the outcome", is_recorded).await;
                 }

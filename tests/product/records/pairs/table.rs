@@ -53,6 +53,9 @@ pub(super) struct Row {
     pub(super) skip: Vec<EntryPoint>,
     /// Words of the entry that explains why the previous release answers otherwise.
     pub(super) changelog: Option<String>,
+    /// Whether it has a later value than the first of its list in `policy` or `each`.
+    #[serde(skip)]
+    pub(super) is_variation: bool,
 }
 
 /// What has become of the first request when the second one arrives.
@@ -132,17 +135,17 @@ fn read_file(path: &Path) -> Vec<Row> {
     let file: File = toml::from_str(&fs::read_to_string(path).unwrap())
         .unwrap_or_else(|error| panic!("{file_name}: {error}"));
 
-    let tables = file.pair.iter().cloned();
-    let tables = tables.flat_map(|table| expand(table, "policy"));
-    let tables = tables.flat_map(|table| expand(table, "became"));
-    let tables = tables.flat_map(|table| expand(table, "each"));
-    let rows = tables.map(|table| {
-        let name = table.get("name").and_then(toml::Value::as_str).unwrap_or_default();
-        let name = format!("{file_name}: {name}");
-        let row = file.row(table).unwrap_or_else(|error| panic!("{name}: {error}"));
-        Row { name, ..row }
-    });
-    rows.collect()
+    let mut rows = Vec::new();
+    for table in file.pair.iter().flat_map(|table| expand(table.clone(), "became")) {
+        let variations = expand(table, "policy").into_iter().flat_map(|it| expand(it, "each"));
+        for (index, table) in variations.enumerate() {
+            let name = table.get("name").and_then(toml::Value::as_str).unwrap_or_default();
+            let name = format!("{file_name}: {name}");
+            let row = file.row(table).unwrap_or_else(|error| panic!("{name}: {error}"));
+            rows.push(Row { name, is_variation: index > 0, ..row });
+        }
+    }
+    rows
 }
 
 /// If `field` is a list, makes a row for each of its values.
