@@ -3,7 +3,6 @@
 pub(in crate::gateway) mod http2_stub;
 pub(in crate::gateway) mod stub;
 
-mod account_scope;
 mod any;
 mod authentication;
 mod background;

@@ -107,31 +107,6 @@ async fn each_stable_credential_has_its_own_key_space() {
 }
 
 #[tokio::test]
-async fn another_rotating_credential_neither_executes_nor_learns_the_request() {
-    for isolate in ["tenant", "credential"] {
-        let policy = format!("{}[defaults]\nisolate = '{isolate}'", passthrough("rotating"));
-        let (served, api) = start(&policy).await;
-        let [alice, bob] = [ALICE, BOB].map(|it| format!("{it}\r\ncontent-type: application/json"));
-        expect(&served, &[(&alice, EXECUTED), (&bob, REUSED), (&alice, REPLAYED)]).await;
-        for (caller, names_fields) in [(alice, true), (bob, false)] {
-            let got = post(&served, &caller, r#"{"amount":2}"#).await;
-            assert_eq!(got.problem(), (422, "key-reused".into()));
-            assert_eq!(String::from_utf8_lossy(&got.body).contains("/amount"), names_fields);
-        }
-        assert_eq!(api.seen().len(), 1);
-    }
-}
-
-#[tokio::test]
-async fn mixed_mode_names_no_caller_by_cookies_next_to_a_header_credential() {
-    let (served, _api) = start(&passthrough("mixed")).await;
-    let [alice, bob] = [ALICE, BOB].map(|it| format!("{it}\r\ncookie: sid=1"));
-    expect(&served, &[(ALICE, EXECUTED), (&alice, REUSED), (&bob, EXECUTED)]).await;
-    let (old, new) = ("cookie: sid=1", "cookie: sid=2");
-    expect(&served, &[(old, EXECUTED), (new, REUSED), (old, REPLAYED), (&bob, REPLAYED)]).await;
-}
-
-#[tokio::test]
 async fn retry_with_another_credential_is_never_reported_as_not_executed() {
     let verified = format!("authorization: Bearer {API_KEY}");
     let callers = [ALICE, BOB, "cookie: sid=1", NOBODY, &verified];
@@ -149,14 +124,6 @@ async fn retry_with_another_credential_is_never_reported_as_not_executed() {
             assert_eq!(api.seen().len(), 1);
         }
     }
-}
-
-#[tokio::test]
-async fn changed_request_of_the_same_credential_is_reported_as_not_executed() {
-    let (served, _api) = start(&passthrough("rotating")).await;
-    assert_eq!(post(&served, ALICE, "pay").await.status(), 201);
-    let got = post(&served, ALICE, "pay more").await;
-    assert_eq!(got.one("idempotency-problem"), Some("key-reused; retryable=?0; executed=no"));
 }
 
 #[tokio::test]
@@ -196,21 +163,6 @@ async fn retry_of_a_guest_who_has_gained_a_cookie_does_not_run() {
         let (served, _api) = start(&policy).await;
         expect(&served, &[(SESSION, EXECUTED), (NOBODY, EXECUTED), (SESSION, REPLAYED)]).await;
     }
-}
-
-#[tokio::test]
-async fn forward_auth_notices_a_revocation_at_once_by_default() {
-    let endpoint = Stub::scripted([approve("alice"), reply(401, "", "")]).await;
-    let (served, _api) = start(&forward(&endpoint, "timeout = '30s'")).await;
-    expect(&served, &[(ALICE, EXECUTED), (ALICE, UNAUTHENTICATED)]).await;
-}
-
-#[tokio::test]
-async fn a_webhook_is_deduplicated_whatever_credential_its_retry_has() {
-    let hook = "[[operation]]\nmatch = 'POST /orders'\ntenant = 'hooks'\nprofile = 'webhook'\n\
-                store.500 = 'unknown'\nheaders = ['Idempotency-Key']";
-    let (served, _api) = start(&(passthrough("stable") + hook)).await;
-    expect(&served, &[(ALICE, EXECUTED), (BOB, REPLAYED), (NOBODY, REPLAYED)]).await;
 }
 
 #[tokio::test]

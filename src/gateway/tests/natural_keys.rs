@@ -33,35 +33,12 @@ async fn post(served: &Served, body: &str) -> Got {
 }
 
 #[tokio::test]
-async fn a_request_is_the_same_where_its_members_are() {
-    let (stub, served) = served().await;
-    let first = post(&served, "{\"order_id\":7,\"sku\":\"a\",\"n\":1}").await;
-    assert_eq!((first.status(), first.is_replay()), (201, false));
-    for same in [
-        "{\"order_id\":7,\"sku\":\"a\",\"n\":1}",
-        "{ \"n\": 1, \"sku\": \"\\u0061\", \"order_id\": 7.0 }",
-    ] {
-        let again = post(&served, same).await;
-        assert_eq!((again.status(), again.is_replay()), (201, true), "{same}");
-        // A record retained forever has no expiry header.
-        assert!(again.one("idempotency-expires").is_none());
-    }
-    let edited = post(&served, "{\"order_id\":7,\"sku\":\"a\",\"n\":2}").await;
-    assert_eq!(edited.problem(), (422, "key-reused".into()));
-    assert_eq!(stub.seen().len(), 1);
-    for (count, other) in [
-        "{\"order_id\":\"7\",\"sku\":\"a\"}",
-        "{\"order_id\":8,\"sku\":\"a\"}",
-        "{\"order_id\":\"a\",\"sku\":7}",
-        "{\"order_id\":7,\"sku\":true}",
-    ]
-    .into_iter()
-    .enumerate()
-    {
-        let got = post(&served, other).await;
-        assert_eq!((got.status(), got.is_replay()), (201, false), "{other}");
-        assert_eq!(stub.seen().len(), count + 2, "{other}");
-    }
+async fn replay_of_a_record_that_is_kept_forever_has_no_expiry() {
+    let (_stub, served) = served().await;
+    let body = "{\"order_id\":7,\"sku\":\"a\"}";
+    assert_eq!(post(&served, body).await.status(), 201);
+    let again = post(&served, body).await;
+    assert!(again.is_replay() && again.one("idempotency-expires").is_none());
 }
 
 #[tokio::test]

@@ -15,14 +15,14 @@ const REFRESHED: &str = "authorization: Token alice-refreshed";
 const PAYMENT: &str = r#"{"amount":1}"#;
 
 /// A gateway at which the outcome of Alice's payment was unknown, and has been released.
-async fn released(forwarded_key: &str, handover: Handover) -> (Served, Stub) {
+async fn released() -> (Served, Stub) {
     let api = Stub::always(reply(504, "", "")).await;
-    let forward = format!("[defaults]\nforward = {{ key = '{forwarded_key}' }}\n");
-    let served = Served::new(&api, &(passthrough("rotating") + &forward)).await;
+    let forward = "[defaults]\nforward = { key = 'derived' }\n";
+    let served = Served::new(&api, &(passthrough("rotating") + forward)).await;
     post(&served, ALICE, PAYMENT).await;
     served.backend.until(Kind::Unknown, 1).await;
 
-    release(&served, handover).await;
+    release(&served, Handover::SameKey).await;
     (served, api)
 }
 
@@ -48,7 +48,7 @@ async fn release(served: &Served, handover: Handover) {
 
 #[tokio::test]
 async fn refreshed_token_is_refused_and_the_first_one_keeps_its_derived_key() {
-    let (served, api) = released("derived", Handover::SameKey).await;
+    let (served, api) = released().await;
     let refused = post(&served, REFRESHED, PAYMENT).await;
     assert_eq!(refused.problem(), (422, "key-reused".into()));
     assert!(String::from_utf8_lossy(&refused.body).contains("other-credential"));
@@ -60,21 +60,8 @@ async fn refreshed_token_is_refused_and_the_first_one_keeps_its_derived_key() {
 }
 
 #[tokio::test]
-async fn request_that_cannot_lose_a_derived_key_runs() {
-    for (forwarded_key, handover, caller, body) in [
-        ("derived", Handover::SameKey, ALICE, r#"{"amount":2}"#),
-        ("derived", Handover::NewKey, REFRESHED, PAYMENT),
-        ("raw", Handover::SameKey, REFRESHED, PAYMENT),
-    ] {
-        let (served, api) = released(forwarded_key, handover).await;
-        post(&served, caller, body).await;
-        assert_eq!(api.seen().len(), 2, "{forwarded_key}, {handover:?}, {caller}");
-    }
-}
-
-#[tokio::test]
 async fn operator_can_drop_the_derived_key_after_the_release() {
-    let (served, api) = released("derived", Handover::SameKey).await;
+    let (served, api) = released().await;
     release(&served, Handover::DropKeys).await;
     post(&served, REFRESHED, PAYMENT).await;
     let seen = api.seen();

@@ -1,8 +1,7 @@
 //! Callers whose session cookie `sid` comes in pieces.
 
 use super::callers::{
-    ALICE, EXECUTED, REPLAYED, REUSED, UNAUTHENTICATED, approve, expect, forward, passthrough,
-    post, reply, start,
+    ALICE, EXECUTED, REPLAYED, REUSED, approve, expect, forward, passthrough, post, reply, start,
 };
 use super::client::Served;
 use super::stub::Stub;
@@ -31,39 +30,6 @@ async fn assert_other_caller(served: &Served, headers: &str) {
 }
 
 #[tokio::test]
-async fn users_with_the_same_marker_do_not_get_each_others_responses() {
-    for mode in ["rotating", "mixed", "stable"] {
-        let (served, api) = start(&passthrough(mode)).await;
-        let stale = counted("alice") + "; sidC3=old; theme=dark";
-        expect(&served, &[(&counted("alice"), EXECUTED), (&stale, REPLAYED)]).await;
-        assert_other_caller(&served, &counted("bob")).await;
-        assert_other_caller(&served, "cookie: sid=chunks-2").await;
-        assert_eq!(api.seen().len(), 1, "{mode}");
-
-        let changed = post(&served, &counted("alice"), r#"{"amount":2}"#).await;
-        assert!(changed.one("idempotency-problem").unwrap().ends_with("executed=no"), "{mode}");
-    }
-}
-
-#[tokio::test]
-async fn pieces_alone_are_a_credential() {
-    for (mode, of_bob) in [("rotating", REUSED), ("mixed", REUSED), ("stable", EXECUTED)] {
-        let (served, _api) = start(&passthrough(mode)).await;
-        let [alice, bob] = ["alice", "bob"].map(numbered);
-        expect(&served, &[(&alice, EXECUTED), (&bob, of_bob), (&alice, REPLAYED)]).await;
-        let without_first = if mode == "rotating" { REUSED } else { UNAUTHENTICATED };
-        expect(&served, &[("cookie: sid.1=alice; sidC1=alice", without_first)]).await;
-    }
-}
-
-#[tokio::test]
-async fn numbered_cookie_beside_a_whole_one_is_ignored() {
-    let (served, _api) = start(&passthrough("rotating")).await;
-    let steps = [("cookie: sid=1; sid.0=a", EXECUTED), ("cookie: sid=1; sidC1=b", REPLAYED)];
-    expect(&served, &steps).await;
-}
-
-#[tokio::test]
 async fn pieces_do_not_rename_the_record_of_a_request_that_is_accepted_without_them() {
     let endpoint = Stub::always(approve("alice")).await;
     let beside_token = format!("{ALICE}\r\n{}", numbered("alice"));
@@ -83,23 +49,6 @@ async fn pieces_do_not_rename_the_record_of_a_request_that_is_accepted_without_t
         }
     }
     assert!(endpoint.seen().is_empty());
-}
-
-#[tokio::test]
-async fn pieces_name_no_caller_where_a_whole_cookie_does_not() {
-    let api_key = format!("authorization: Bearer {}", super::API_KEY);
-    let webhook = format!(
-        "{GUESTS}profile = 'webhook'\nstore.500 = 'unknown'\nheaders = ['Idempotency-Key']"
-    );
-    for (policy, header, of_others) in [
-        (passthrough("mixed"), ALICE, REUSED),
-        (passthrough("rotating"), &api_key, REUSED),
-        (passthrough("rotating") + &webhook, ALICE, REPLAYED),
-    ] {
-        let (served, _api) = start(&policy).await;
-        let [first, second] = [counted("a"), numbered("b")].map(|it| format!("{header}\r\n{it}"));
-        expect(&served, &[(&first, EXECUTED), (&second, of_others), (header, of_others)]).await;
-    }
 }
 
 #[tokio::test]

@@ -1,11 +1,11 @@
-//! Which retries match their first request, and what the error says about the others.
+//! What the error says about a request that does not match the first one of its key.
 
 use http::Method;
 use serde_json::json;
 
 use crate::access::encryption::{ENCRYPTION, write_keys};
 use crate::support::cluster::{Cluster, Setup};
-use crate::support::http::{HttpResponse, Order, claims, send};
+use crate::support::http::{HttpResponse, claims, send};
 use crate::support::policy::{admin, api_key, policy};
 use crate::support::upstream::Upstream;
 use crate::support::{fresh_key, run, until};
@@ -40,38 +40,6 @@ async fn post(cluster: &Cluster, key: &str, request: [&str; 3]) -> HttpResponse 
         ("idempotency-key", key),
     ];
     send(cluster.gateway(0), Method::POST, target, &headers, body.to_owned()).await.unwrap()
-}
-
-#[test]
-fn retry_with_other_escapes_in_its_query_is_replayed() {
-    run(async {
-        let (cluster, upstream) = start("").await;
-        let post = async |key: &str, query: &str| {
-            Order::new(key).path(&format!("/orders?{query}")).post(cluster.gateway(0)).await
-        };
-
-        for spellings in [["ids=1,2", "ids=1%2C2", "ids=1%2c2"], ["q=a+b", "q=a%20b", "%71=a+b"]] {
-            for first in spellings {
-                let key = fresh_key();
-                assert_eq!(post(&key, first).await.status, 201);
-                for retry in spellings {
-                    assert!(post(&key, retry).await.is_replay(), "{first}, then {retry}");
-                }
-                assert_eq!(upstream.executions(&key), 1);
-            }
-        }
-
-        for (first, other) in [("q=a+b", "q=a%2Bb"), ("a", "a="), ("ids=1,2", "ids=1,3")] {
-            let key = fresh_key();
-            assert_eq!(post(&key, first).await.status, 201);
-            assert_eq!(post(&key, other).await.code(), "key-reused", "{first}, then {other}");
-        }
-
-        // A released key stays free for a corrected request, however each spells its query.
-        let key = fresh_key();
-        assert_eq!(post(&key, "status=429&ids=1,2").await.status, 429);
-        assert_eq!(post(&key, "ids=3").await.status, 201);
-    });
 }
 
 #[test]

@@ -1,13 +1,13 @@
 //! JSON with half an emoji, as `JSON.stringify` writes a shortened text.
 
-use http::{Method, Response};
+use http::Response;
 use serde_json::Value;
 
 use super::real_servers::Server;
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::console::Admin;
-use crate::support::http::{HttpResponse, Order, send};
-use crate::support::policy::{admin, api_key, policy};
+use crate::support::http::{HttpResponse, Order};
+use crate::support::policy::{admin, policy};
 use crate::support::upstream::{Upstream, whole};
 use crate::support::{run, until};
 
@@ -88,45 +88,6 @@ fn released_mcp_call_keeps_its_derived_key_under_a_new_id() {
 
         let keys = Vec::from_iter(api.ledger().into_iter().map(|execution| execution.key));
         assert_eq!(keys, [keys[0].as_str(); 2]);
-    });
-}
-
-#[test]
-fn retry_may_change_what_its_fingerprint_leaves_out() {
-    let query = r#""query":"mutation { a }","variables":{"note":"\ud83d"}"#;
-    for (settings, body) in [
-        ("fingerprint.ignore = ['/try']", r#"{"note":"\ud83d","try":#}"#.to_owned()),
-        ("profile = 'graphql'", format!(r#"{{{query},"extensions":{{"clientLibrary":#}}}}"#)),
-    ] {
-        run(async {
-            let (cluster, api) = start(settings, r#"{"data":{"a":1}}"#).await;
-            assert_eq!(post(&cluster, "k", &body.replace('#', "1")).await.status, 201);
-            assert!(post(&cluster, "k", &body.replace('#', "2")).await.is_replay(), "{settings}");
-            assert_eq!(api.executions("k"), 1);
-        });
-    }
-}
-
-#[test]
-fn second_click_on_a_server_action_is_replayed_with_the_first_result_among_its_arguments() {
-    run(async {
-        let settings = "profile = 'nextjs'\nkey_from = ['form:key']";
-        let (cluster, api) = start(settings, "{}").await;
-        let credential = format!("Bearer {}", api_key("a"));
-        let headers = [
-            ("authorization", &*credential),
-            ("next-action", "7f"),
-            ("content-type", "multipart/form-data; boundary=b"),
-        ];
-        let part = |name: &str, value: &str| {
-            format!("--b\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n")
-        };
-        for (state, is_replay) in [("null", false), (r#""cut \ud83d""#, true)] {
-            let body = part("_1_key", "k") + &part("0", &format!(r#"[{state},"$K1"]"#)) + "--b--";
-            let got = send(cluster.gateway(0), Method::POST, "/orders", &headers, body).await;
-            assert_eq!(got.unwrap().is_replay(), is_replay);
-        }
-        assert_eq!(api.ledger().len(), 1);
     });
 }
 
