@@ -25,7 +25,8 @@ mod open_requests;
 mod passthrough;
 mod pipeline;
 mod prefix;
-mod prepare;
+pub(crate) mod prepare;
+mod proxied;
 mod read_ahead;
 mod refresh;
 mod request;
@@ -55,6 +56,7 @@ use http::request::Parts;
 
 use auth_upstream::ApiReplicas;
 use open_requests::OpenRequests;
+use prepare::Records;
 use upstream::Upstream;
 pub(crate) use upstream::Upstreams;
 
@@ -145,6 +147,10 @@ impl Gateway {
 
     fn upstream(&self, matched: &RouteMatch<'_>) -> &Upstream {
         self.shared.resources.upstreams.get(matched.service)
+    }
+
+    fn records(&self) -> Records<'_> {
+        Records { policy: &self.shared.policy, store: &self.shared.backend }
     }
 
     fn advisor(&self, matched: &RouteMatch<'_>, head: &Parts) -> Advisor {

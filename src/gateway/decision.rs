@@ -1,10 +1,7 @@
 //! Decides whether a request is protected, passed through or rejected.
 //!
 //! [`decide`] is pure, and is the only place that orders the checks. Where the answer depends on
-//! something that takes I/O, it asks for that fact. The gateway, middleware, shadow mode and
-//! `policy explain` each obtain the fact in their own way, and call it again.
-//!
-//! A protected request goes on to `service::naming`, which all four share too.
+//! something that takes I/O, it asks for that fact. `prepare` obtains it, and calls it again.
 
 mod body;
 mod head;
@@ -21,6 +18,7 @@ use super::prefix;
 use super::request::{refuse_hidden, reject_duplicate_content_type};
 use crate::advice::headers::misspelled_key;
 use crate::advice::{Advisor, Symptom};
+use crate::auth::tenant::Identity;
 use crate::config::{JournalDeclaration, OperationSettings, RouteMatch};
 use crate::net::listener::validate;
 use crate::problem::Problem;
@@ -52,22 +50,23 @@ pub(super) enum EntryPoint {
     Middleware,
 }
 
-/// What an entry point has found out so far. `C` is its notion of a caller.
-pub(super) struct Facts<C> {
+/// What an entry point has found out so far.
+#[derive(Clone, Default)]
+pub(super) struct Facts {
     pub(super) body: Option<Result<BodyFacts, Problem>>,
     pub(super) has_former_record: Option<bool>,
-    pub(super) caller: Option<Result<C, Problem>>,
+    pub(super) caller: Option<Identity>,
 }
 
 /// The next fact to obtain, or what happens to the request. No fact is requested twice.
-pub(super) enum Decision<C> {
+pub(super) enum Decision {
     NeedBody(Extent),
     /// Whether a replaced policy has left a record of this request.
     NeedFormerRecord,
     NeedCaller,
     /// A record decides the request. With `is_former`, only an existing one may.
     Protect {
-        caller: C,
+        caller: Identity,
         is_former: bool,
     },
     Pass(Pass),
@@ -108,11 +107,11 @@ pub(super) enum Coverage {
     Unprotected(Reason),
 }
 
-pub(super) fn decide<C: Clone>(request: &Routed<'_>, facts: &Facts<C>) -> Decision<C> {
+pub(super) fn decide(request: &Routed<'_>, facts: &Facts) -> Decision {
     check(request, facts).unwrap_or_else(Decision::Reject)
 }
 
-fn check<C: Clone>(request: &Routed<'_>, facts: &Facts<C>) -> Result<Decision<C>, Problem> {
+fn check(request: &Routed<'_>, facts: &Facts) -> Result<Decision, Problem> {
     let Routed { entry, policy, route, head, .. } = *request;
     policy.disabled.check_request(&head.method, head.uri.path())?;
     if entry != EntryPoint::Middleware {
@@ -156,7 +155,7 @@ fn check<C: Clone>(request: &Routed<'_>, facts: &Facts<C>) -> Result<Decision<C>
     {
         prefix::check_prefixable(head)?;
     }
-    let Some(caller) = facts.caller.clone().transpose()? else { return Ok(Decision::NeedCaller) };
+    let Some(caller) = facts.caller.clone() else { return Ok(Decision::NeedCaller) };
     reject_duplicate_content_type(&head.headers)?;
     // A previous key scheme may accept a key that the active one rejects.
     if policy.previous.is_empty() {
@@ -191,23 +190,7 @@ fn with_body(
     Ok((Coverage::Unprotected(reason), unread))
 }
 
-impl<'a> Routed<'a> {
-    /// For a request whose own path selected `route`.
-    pub(super) fn new(
-        entry: EntryPoint,
-        policy: &'a ClusterPolicy,
-        route: &'a RouteMatch<'a>,
-        head: &'a Parts,
-    ) -> Self {
-        Self { entry, policy, route, head, path: head.uri.path() }
-    }
-}
-
-impl<C> Facts<C> {
-    pub(super) fn none() -> Self {
-        Self { body: None, has_former_record: None, caller: None }
-    }
-
+impl Facts {
     pub(super) fn message(&self) -> &Message {
         match &self.body {
             Some(Ok(body)) => &body.message,

@@ -5,14 +5,17 @@ use http::request::Parts;
 use protocol::Timestamp;
 
 pub(crate) use super::decision::Reason;
-use super::decision::{Buffered, Decision, EntryPoint, Facts, Pass, Routed, decide};
+use super::decision::{BodyFacts, Buffered, Routed};
+pub(crate) use super::prepare::Verdict;
+use super::prepare::{Admitted, Identified, Mode, Request, Source};
 use crate::admission::{BodyMemory, Reservation};
-use crate::auth::tenant::Identity;
+use crate::auth::tenant::{Identity, Tenants};
 use crate::config::RouteMatch;
 use crate::net::body::decompress::Content;
 use crate::problem::Problem;
+use crate::protocols::Extent;
 use crate::service::claim_input::HttpRequest;
-use crate::service::naming::{ClusterPolicy, NamedRecord};
+use crate::service::naming::{Caller, ClusterPolicy, NamedRecord};
 
 /// The largest body that a gateway can be configured to accept.
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
@@ -20,17 +23,11 @@ pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
 /// What the gateway would do with a request.
 pub(crate) struct DryRun<'a> {
     pub(crate) route: RouteMatch<'a>,
-    pub(crate) verdict: Result<Verdict, Problem>,
+    pub(crate) verdict: Result<Verdict<()>, Problem>,
     pub(crate) caller: Identity,
     pub(crate) identification: Identification,
     /// The record that it has for `caller`, if it has a valid key.
     pub(crate) record: Option<NamedRecord>,
-}
-
-/// What happens to a request that is not rejected.
-pub(crate) enum Verdict {
-    Protect,
-    Pass(Pass),
 }
 
 /// How far the caller is known.
@@ -58,28 +55,50 @@ impl<'a> DryRun<'a> {
             Err(problem) => (tenants.typical_caller(), Identification::Failed(problem)),
         };
         let record = decode(head, body).and_then(|it| NamedRecord::current(&route, &caller, &it));
-        let (request, mut facts) =
-            (Routed::new(EntryPoint::Gateway, policy, &route, head), Facts::none());
-        let verdict = loop {
-            match decide(&request, &facts) {
-                Decision::NeedBody(extent) => {
-                    let (bytes, limit) = (Some(body.clone()), BODY_BYTES_MAX as u64);
-                    let body = Buffered { extent, bytes, limit, reservation: reservation() };
-                    facts.body = Some(body.read(route.settings, HttpRequest::of_head(head)));
-                }
-                Decision::NeedFormerRecord => facts.has_former_record = Some(false),
-                Decision::NeedCaller => {
-                    facts.caller = Some(match &identification {
-                        Identification::Known | Identification::Remote(_) => Ok(()),
-                        Identification::Failed(problem) => Err(problem.clone()),
-                    });
-                }
-                Decision::Protect { .. } => break record.clone().map(|_| Verdict::Protect),
-                Decision::Pass(pass) => break Ok(Verdict::Pass(pass)),
-                Decision::Reject(problem) => break Err(problem),
-            }
+
+        let identity = match &identification {
+            Identification::Known | Identification::Remote(_) => Ok(caller.clone()),
+            Identification::Failed(problem) => Err(problem.clone()),
         };
+        let source = Offline { body, tenants: &tenants, identity };
+        let mut request = Request::new(Mode::Gateway, policy, &route, head, source);
+        let verdict = request.admit(None).await.and_then(|verdict| match verdict {
+            Verdict::Protect(_) => record.clone().map(|_| Verdict::Protect(())),
+            Verdict::Pass(pass) => Ok(Verdict::Pass(pass)),
+        });
         Self { route, verdict, caller, identification, record: record.ok() }
+    }
+}
+
+/// A request's body, and its caller as far as the policy shows it.
+struct Offline<'a> {
+    body: &'a Bytes,
+    tenants: &'a Tenants,
+    identity: Result<Identity, Problem>,
+}
+
+impl Source for Offline<'_> {
+    async fn peek(&mut self, request: &Routed<'_>, extent: Extent) -> Result<BodyFacts, Problem> {
+        let bytes = Some(self.body.clone());
+        let limit = BODY_BYTES_MAX as u64;
+        let body = Buffered { extent, bytes, limit, reservation: reservation() };
+        body.parse(request.route, request.head).await
+    }
+
+    async fn peek_former(&mut self, request: &Routed<'_>) -> Result<Option<HttpRequest>, Problem> {
+        decode(request.head, self.body).map(Some)
+    }
+
+    async fn read(&mut self, request: &Routed<'_>, _: &Admitted) -> Result<HttpRequest, Problem> {
+        decode(request.head, self.body)
+    }
+
+    async fn identify(&mut self, _: &Routed<'_>) -> Result<Identity, Problem> {
+        self.identity.clone()
+    }
+
+    fn caller<'a>(&'a self, head: &'a Parts, identity: Identified<'a>) -> Caller<'a> {
+        Caller::Client { head, tenants: self.tenants, identity }
     }
 }
 

@@ -20,13 +20,13 @@ use protocol::{
     Command, CommandOutput, Fence, Outcome, Record, RecordName, ReleaseEvidence, Timestamp,
 };
 
-use super::decision::{
-    BodyFacts, Buffered, Coverage, Decision, EntryPoint, Facts, Pass, Routed, decide,
-};
+use super::decision::{BodyFacts, Buffered, Coverage, EntryPoint, Pass, Routed};
 use super::exchange::{UpstreamBody, UpstreamResponse};
-use super::headers::{self, Attempt, ForwardedKey, ProtectionHeaders};
+use super::headers::{self, Attempt, ProtectionHeaders};
 use super::pipeline::response_options;
-use super::prepare::parse_body;
+use super::prepare::{
+    Admitted, Forwarding, Identified, Mode, Prepared, Records, Request, Source, Verdict,
+};
 use super::request::key_receipt;
 use super::response::render;
 use super::store_policy::StorePolicy;
@@ -34,21 +34,18 @@ use crate::admission::BodyMemory;
 use crate::advice::Advisor;
 use crate::auth::tenant::Identity;
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
-use crate::config::{CallerKind, Mode, OperationSettings, RouteMatch};
+use crate::config::{CallerKind, OperationSettings, RouteMatch};
 use crate::net::body::decompress::Content;
 use crate::net::json_rpc::Call;
 use crate::net::offload;
-use crate::problem::{Code, Problem, ServeAgain};
+use crate::problem::{Code, Problem};
 use crate::protocols::{Extent, Protocol, RequestShape};
 use crate::service::backend::Store;
-use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
-use crate::service::context::Context;
-use crate::service::details::Origin;
-use crate::service::journal::{self, Proof, ResumingOperation};
+use crate::service::journal::{self, ResumingOperation};
 use crate::service::naming::{
-    Caller, ClusterPolicy, FormerHeader, FormerInput, Framework, Located, Search, Subject,
-    former_header, former_input,
+    Caller, ClusterPolicy, FormerHeader, FormerInput, Framework, Located, former_header,
+    former_input,
 };
 use crate::service::redirect::RedirectSource;
 use crate::service::traffic::{OperationTraffic, Traffic};
@@ -81,18 +78,13 @@ pub(crate) struct Incoming {
     pub(crate) is_retry: bool,
 }
 
-/// The key and request origin that middleware forwards to the application.
-pub(crate) struct Forwarding {
-    key: ForwardedKey,
-    origin: Origin,
-}
-
 impl Incoming {
     /// The request's operation, and the headers to add to every response.
     pub(crate) fn matched<'a>(&self, policy: &'a ClusterPolicy) -> (RouteMatch<'a>, HeaderMap) {
         let (route, sent) = (self.route(policy), &self.head.headers);
-        let (request, mut added) =
-            (self.routed(policy, &route), route.settings.echo.of_request(sent));
+        let entry = EntryPoint::Middleware;
+        let request = Routed { entry, policy, route: &route, head: &self.head, path: self.path() };
+        let mut added = route.settings.echo.of_request(sent);
         added.extend(match request.coverage() {
             Coverage::Protected => key_receipt(sent, route.settings),
             Coverage::Unprotected(reason) => {
@@ -110,50 +102,49 @@ impl Incoming {
         policy.matching_request(&self.head.method, self.path(), &self.head.headers)
     }
 
-    fn routed<'a>(&'a self, policy: &'a ClusterPolicy, route: &'a RouteMatch<'a>) -> Routed<'a> {
-        Routed { entry: EntryPoint::Middleware, policy, route, head: &self.head, path: self.path() }
+    /// Builds the request's claim, or finds the reason to let it [`pass`].
+    pub(crate) async fn prepare(
+        self: &Arc<Self>,
+        policy: &Arc<ClusterPolicy>,
+        store: &Store,
+        deadline: Instant,
+    ) -> Result<Verdict<Box<Prepared>>, Problem> {
+        let route = self.route(policy);
+        Ok(self.request(policy, &route, deadline).prepare(Records { policy, store }).await?)
     }
 
-    /// Finds the request's record, or the reason to let it [`pass`].
+    /// Only finds the request's record. Returns `None` if the request would pass.
     pub(crate) async fn locate(
         self: &Arc<Self>,
         policy: &Arc<ClusterPolicy>,
         store: &Store,
         deadline: Instant,
-    ) -> Result<Result<Located, Pass>, Problem> {
-        let (route, caller, is_linearizable) = (self.route(policy), self.caller(), self.is_retry);
-        let search =
-            Search { policy, store, caller, mode: Mode::Enforce, is_linearizable, deadline };
-        let (request, mut facts, mut former) = (self.routed(policy, &route), Facts::none(), None);
-        let located = loop {
-            match decide(&request, &facts) {
-                Decision::NeedBody(extent) => {
-                    facts.body = Some(self.read_body(&route, extent).await)
-                }
-                Decision::NeedFormerRecord => {
-                    former = Box::pin(self.former_record(search)).await?;
-                    facts.has_former_record = Some(former.is_some());
-                }
-                // A previous key scheme may accept a caller that the active one rejects.
-                Decision::NeedCaller if !policy.previous.is_empty() => facts.caller = Some(Ok(())),
-                Decision::NeedCaller => facts.caller = Some(caller.identify(&route).map(drop)),
-                Decision::Protect { .. } => match former {
-                    Some(located) => break Ok(located),
-                    None => break Ok(search.locate(self.subject().await?).await?),
-                },
-                Decision::Pass(pass) => break Err(pass),
-                Decision::Reject(problem) => return Err(problem),
-            }
+    ) -> Result<Option<Located>, Problem> {
+        let route = self.route(policy);
+        let records = Records { policy, store };
+        let mut request = self.request(policy, &route, deadline);
+        match request.admit(Some(records)).await? {
+            Verdict::Protect(admitted) => request.locate(records, &admitted).await.map(Some),
+            Verdict::Pass(_) => Ok(None),
+        }
+    }
+
+    fn request<'a>(
+        self: &'a Arc<Self>,
+        policy: &'a ClusterPolicy,
+        route: &'a RouteMatch<'a>,
+        deadline: Instant,
+    ) -> Request<'a, Arc<Self>> {
+        let mode = Mode::Middleware {
+            attempt: self.attempt.clone(),
+            journal_database: self.journal_database.clone(),
+            needs_former: self.is_former,
+            deadline,
         };
-        if self.is_former && !located.as_ref().is_ok_and(|it| it.is_former) {
-            return Err(ServeAgain.into());
-        }
-        match located {
-            Ok(located) if self.is_retry => {
-                Box::pin(search.follow_redirects(located)).await.map(Ok)
-            }
-            located => Ok(located),
-        }
+        let mut request = Request::new(mode, policy, route, &self.head, Arc::clone(self));
+        request.routed.path = self.path();
+        request.is_retry = self.is_retry;
+        request
     }
 
     /// The target as the client has sent it.
@@ -161,42 +152,9 @@ impl Incoming {
         self.framework.as_ref().map_or(&self.head.uri, |framework| &framework.received)
     }
 
-    async fn read_body(
-        &self,
-        route: &RouteMatch<'_>,
-        extent: Extent,
-    ) -> Result<BodyFacts, Problem> {
-        let bytes = self.body.clone().filter(|body| body.len() <= REQUEST_BYTES_MAX);
-        let (limit, reservation) = (REQUEST_BYTES_MAX as u64, self.memory.for_new_work());
-        parse_body(Buffered { extent, bytes, limit, reservation }, route, &self.head).await
-    }
-
-    /// The record of a request that the active policy does not protect.
-    async fn former_record(
-        self: &Arc<Self>,
-        search: Search<'_>,
-    ) -> Result<Option<Located>, Problem> {
-        let without_body = self.without_body();
-        let Some(input) = former_input(search.policy, &without_body) else { return Ok(None) };
-        let too_large = match self.subject().await {
-            Err(problem) if problem.code() == Code::BodyTooLarge => problem,
-            subject => return search.locate_if(false, subject?).await,
-        };
-
-        // A gateway accepts larger bodies, and may have protected the first attempt.
-        let may_be_retry = match former_header(search.policy, &without_body) {
-            Some(FormerHeader::NeedsBody) => true,
-            None if input != FormerInput::Head => false,
-            Some(FormerHeader::NamesRecord) | None => {
-                search.locate_if(false, Subject::Request(without_body.into())).await?.is_some()
-            }
-        };
-        if may_be_retry { Err(too_large) } else { Ok(None) }
-    }
-
-    async fn subject(self: &Arc<Self>) -> Result<Subject, Problem> {
-        let (incoming, bytes) = (Arc::clone(self), self.body.as_ref().map_or(0, Bytes::len));
-        offload::run(bytes, move || incoming.decode().map(|it| Subject::Request(it.into()))).await
+    async fn decoded(self: &Arc<Self>) -> Result<HttpRequest, Problem> {
+        let incoming = Arc::clone(self);
+        offload::run(self.body.as_ref().map_or(0, Bytes::len), move || incoming.decode()).await
     }
 
     /// The call that responses to this request have to name, if its protocol has one.
@@ -211,28 +169,6 @@ impl Incoming {
         self.caller.is_none() && route.is_unverified(ANONYMOUS_CREDENTIAL)
     }
 
-    fn caller(&self) -> Caller<'_> {
-        Caller::Application { service: &self.service, user: self.caller.as_deref() }
-    }
-
-    /// Builds the claim of the request's record.
-    pub(crate) fn prepare(
-        &self,
-        policy: &ClusterPolicy,
-        Located { mut record, store, subject, .. }: Located,
-        context: Option<Context>,
-    ) -> Result<(PreparedClaim, Store, Forwarding), Problem> {
-        let (route, origin) = (self.route(policy), Origin::of(&self.head.headers));
-        let claim = ClaimBuilder::new(policy, &route, &record)
-            .attempt(&self.attempt)
-            .context(context)
-            .proof(Proof::declared(self.journal_database.as_deref()))
-            .origin(Some(&origin))
-            .build(&store, subject.into_content())?;
-        let key = record.upstream_key.take().expect("a request has an upstream key");
-        Ok((claim, store, Forwarding { key, origin }))
-    }
-
     fn decode(&self) -> Result<HttpRequest, Problem> {
         let Some(body) = self.body.as_ref().filter(|body| body.len() <= REQUEST_BYTES_MAX) else {
             return Err(Problem::new(Code::BodyTooLarge, "the request body exceeds 1 MiB"));
@@ -245,6 +181,51 @@ impl Incoming {
     fn without_body(&self) -> HttpRequest {
         let (route_path, framework) = (self.route_path.clone(), self.framework.clone());
         HttpRequest { route_path, framework, ..HttpRequest::of_head(&self.head) }
+    }
+}
+
+impl Source for Arc<Incoming> {
+    async fn peek(&mut self, request: &Routed<'_>, extent: Extent) -> Result<BodyFacts, Problem> {
+        let bytes = self.body.clone().filter(|body| body.len() <= REQUEST_BYTES_MAX);
+        let reservation = self.memory.for_new_work();
+        let body = Buffered { extent, bytes, limit: REQUEST_BYTES_MAX as u64, reservation };
+        body.parse(request.route, request.head).await
+    }
+
+    async fn peek_former(&mut self, request: &Routed<'_>) -> Result<Option<HttpRequest>, Problem> {
+        let without_body = self.without_body();
+        let Some(input) = former_input(request.policy, &without_body) else { return Ok(None) };
+        let too_large = match self.decoded().await {
+            Err(problem) if problem.code() == Code::BodyTooLarge => problem,
+            decoded => return decoded.map(Some),
+        };
+
+        // A gateway accepts larger bodies, and may have protected the first attempt.
+        match former_header(request.policy, &without_body) {
+            Some(FormerHeader::NeedsBody) => Err(too_large),
+            None if input != FormerInput::Head => Ok(None),
+            Some(FormerHeader::NamesRecord) | None => Ok(Some(without_body)),
+        }
+    }
+
+    async fn read(&mut self, _: &Routed<'_>, _: &Admitted) -> Result<HttpRequest, Problem> {
+        self.decoded().await
+    }
+
+    async fn identify(&mut self, _: &Routed<'_>) -> Result<Identity, Problem> {
+        Ok(self.service.clone())
+    }
+
+    fn admit(&self, request: &Routed<'_>, service: &Identity) -> Result<(), Problem> {
+        // A previous key scheme may accept a user that the active one rejects.
+        if !request.policy.previous.is_empty() {
+            return Ok(());
+        }
+        self.caller(request.head, Ok(service)).identify(request.route).map(drop)
+    }
+
+    fn caller<'a>(&'a self, _: &'a request::Parts, _: Identified<'a>) -> Caller<'a> {
+        Caller::Application { service: &self.service, user: self.caller.as_deref() }
     }
 }
 

@@ -4,11 +4,11 @@
 //! |---|---|
 //! | 1. Parse and validate HTTP | `net::listener` |
 //! | 2. Select the active policy; apply CORS | `service::policy`, `cors` |
-//! | 3. Match the route: protect, observe or pass through | `decision`, `shadow`, `passthrough` |
-//! | 4. Authenticate and rate limit | `admission`, `auth::tenant`, `service::rate_limit` |
-//! | 5. Parse the idempotency key | `decision`, `service::naming` |
-//! | 6. Buffer the body; reserve capacity for the response | `admission`, `body_limit` |
-//! | 7. Find the record, fingerprint, build the claim | `prepare`, `service::{naming, claim}` |
+//! | 3. Match the route: protect, observe or pass through | `prepare`, then `shadow` or `passthrough` |
+//! | 4. Authenticate and rate limit | `prepare`, with `admission` |
+//! | 5. Parse the idempotency key | `prepare` |
+//! | 6. Buffer the body; reserve capacity for the response | `prepare`, with `proxied` |
+//! | 7. Find the record, fingerprint, build the claim | `prepare` |
 //! | 8. Claim the key; a replay or a conflict skips to 11 | `driver`, `waiting` |
 //! | 9. Call the upstream | `exchange`, `headers`, `upstream` |
 //! | 10. Classify the response and commit the outcome | `protocols::effect`, `driver` |
@@ -26,34 +26,36 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::request::Parts;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, StatusCode, Uri};
 use protocol::Millis;
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
 use super::cancellation::RunningCall;
 use super::compression::AcceptedEncodings;
-use super::decision::{Decision, EntryPoint, Facts, Pass, Reason, Routed, decide};
+use super::decision::{Facts, Pass, Reason};
 use super::driver::{Job, Watch};
 use super::exchange::{ClientPresence, UpstreamRequest};
 use super::headers::{self, Caller};
-use super::prepare::Prepared;
+use super::prepare::{self, Forwarding, Mode, Phase, Prepared, Rejection, Verdict};
+use super::proxied::{Proxied, Reserved, Sender};
 use super::response::ResponseOptions;
+use super::store_policy::StorePolicy;
 use super::waiting::{Duplicate, Reply};
 use super::{Gateway, cors, live_stream, loops, passthrough, prefix, request, shadow};
 use crate::admission::{BodyMemory, Holder, InFlight};
 use crate::advice::declared_length;
 use crate::auth::tenant::Identity;
-use crate::config::{Mode, OperationSettings, RouteMatch};
+use crate::config::{OperationSettings, RouteMatch};
 use crate::net::header_case::HeaderCase;
 use crate::net::listener::Client;
-use crate::problem::{Code, Problem, ServeAgain};
-use crate::protocols::{Message, Recipient, grpc};
+use crate::problem::{Code, Problem};
+use crate::protocols::{Message, Recipient, RequestShape, grpc};
 use crate::service::claim::PreparedClaim;
 use crate::service::details::Origin;
 use crate::service::naming::key::brings_key;
-use crate::service::naming::{Located, Subject};
 use crate::service::policy::retry::{self, BufferedRequest, Handled};
+use crate::service::redirect::RedirectSource;
 use crate::service::request_log;
 use crate::service::traffic::Traffic;
 use crate::telemetry::request_id::RequestId;
@@ -64,22 +66,13 @@ use crate::telemetry::trace;
 pub(super) struct Context<'a> {
     pub(super) matched: &'a RouteMatch<'a>,
     client: &'a Client,
-    /// Whether the active policy would pass the request, so that only a former record applies.
-    is_former: bool,
     message: &'a Message,
 }
 
 impl<'a> Context<'a> {
     /// For a stored request, which `client` once sent.
     pub(super) fn without_client(matched: &'a RouteMatch<'a>, client: &'a Client) -> Self {
-        Self { matched, client, is_former: false, message: &Message::Plain }
-    }
-
-    fn body_limit(&self, gateway: &Gateway, head: &Parts) -> u64 {
-        match self.is_former {
-            true => gateway.former_body_limit(),
-            false => gateway.body_limit(head, self.matched.settings),
-        }
+        Self { matched, client, message: &Message::Plain }
     }
 
     fn recipient(&self) -> Recipient<'a> {
@@ -103,6 +96,9 @@ impl Ending {
         }
     }
 }
+
+/// A claim or a rejection, and what its request holds.
+type Preparation = (Result<Box<Prepared>, Rejection>, Option<Reserved>);
 
 impl Gateway {
     /// Stage 3: matches a request to its operation.
@@ -135,60 +131,54 @@ impl Gateway {
         next
     }
 
-    /// Stages 3 to 5: feeds the decision, and acts on it. Large branches are boxed, because this
-    /// future is moved often.
+    /// Stages 3 to 7, and then what they lead to. Large branches are boxed, because this future is
+    /// moved often.
     async fn route(
         &self,
         mut head: Parts,
-        mut body: Body,
+        body: Body,
         matched: &RouteMatch<'_>,
         client: &Client,
     ) -> Handled {
-        let request = Routed::new(EntryPoint::Gateway, &self.shared.policy, matched, &head);
         let open = self.open_requests().begin();
-        let mut facts = Facts::none();
-        let admitted = loop {
-            match decide(&request, &facts) {
-                Decision::NeedBody(extent) => {
-                    let read = self.read_body(&head, &mut body, matched, extent);
-                    facts.body = Some(Box::pin(read).await);
-                }
-                Decision::NeedFormerRecord => {
-                    match Box::pin(self.has_former_record(&head, take(&mut body), matched)).await {
-                        Ok((found, unread)) => {
-                            (facts.has_former_record, body) = (Some(found), unread)
-                        }
-                        Err(problem) => break Err(problem),
-                    }
-                }
-                Decision::NeedCaller => facts.caller = Some(self.admit(&head, matched).await),
-                Decision::Protect { caller, is_former } => break Ok((caller, is_former)),
-                Decision::Reject(problem) => break Err(problem),
-                Decision::Pass(pass) => {
-                    let route =
-                        Context { matched, client, message: facts.message(), is_former: false };
-                    let mut response =
-                        Box::pin(self.unprotected(&mut head, body, route, pass)).await;
-                    self.open_requests().end_unless_stream(open, &mut response);
-                    return Handled::Respond(response);
-                }
+        let sender = if retry::is_retry(&head.extensions) { Sender::Again } else { Sender::Client };
+        let mut request = self.request(&head, body, matched, sender);
+        let verdict = request.prepare(self.records()).await;
+
+        let prepare::Request { facts, source, .. } = request;
+        let route = Context { matched, client, message: facts.message() };
+        let prepared = match verdict {
+            Ok(Verdict::Protect(prepared)) => Ok(prepared),
+            Err(rejection) => Err(rejection),
+            Ok(Verdict::Pass(pass)) => {
+                let passed = self.unprotected(&mut head, source.body, route, pass);
+                let mut response = Box::pin(passed).await;
+                self.open_requests().end_unless_stream(open, &mut response);
+                return Handled::Respond(response);
             }
         };
-        let is_former = matches!(admitted, Ok((_, true)));
-        let route = Context { matched, client, message: facts.message(), is_former };
-        let caller = admitted.map(|(caller, _)| caller);
-        let mut next = Box::pin(self.protected(head, body, route, caller)).await;
+        let limit = source.limit.unwrap_or_else(|| self.body_limit(&head, matched.settings));
+        let protected = self.protected(head, (prepared, source.reserved), route, &facts, limit);
+        let mut next = Box::pin(protected).await;
         open.end_with(next.response_mut());
         next
     }
 
-    /// Stage 4.
-    async fn admit(&self, head: &Parts, matched: &RouteMatch<'_>) -> Result<Identity, Problem> {
-        let identity = self.identity(head, matched).await?;
-        if !retry::is_retry(&head.extensions) {
-            self.shared.rates.admit(&identity.tenant)?;
-        }
-        Ok(identity)
+    fn request<'a, 'g>(
+        &'g self,
+        head: &'a Parts,
+        body: Body,
+        matched: &'a RouteMatch<'a>,
+        sender: Sender<'g>,
+    ) -> prepare::Request<'a, Proxied<'g>>
+    where
+        'g: 'a,
+    {
+        let source = Proxied::new(self, sender, body);
+        let mut request =
+            prepare::Request::new(Mode::Gateway, &self.shared.policy, matched, head, source);
+        request.is_retry = retry::is_retry(&head.extensions);
+        request
     }
 
     /// Passes a request through.
@@ -199,7 +189,7 @@ impl Gateway {
         route: Context<'_>,
         pass: Pass,
     ) -> Response {
-        let (Context { matched, client, message, .. }, operation) = (route, route.matched.settings);
+        let (Context { matched, client, message }, operation) = (route, route.matched.settings);
         let running = &self.shared.resources.running_calls;
         if message.cancelled_call().is_some_and(|id| running.contains(&head.headers, id)) {
             return StatusCode::ACCEPTED.into_response();
@@ -239,37 +229,32 @@ impl Gateway {
         if is_own_error { route.recipient().deliver(response).await } else { response }
     }
 
-    /// Stages 6 to 11. A request that was rejected skips to the last one.
+    /// Stages 8 to 11. A request that was rejected skips to the last one. `limit` is its body's.
     async fn protected(
         &self,
         head: Parts,
-        body: Body,
+        preparation: Preparation,
         route: Context<'_>,
-        admitted: Result<Identity, Problem>,
+        facts: &Facts,
+        limit: u64,
     ) -> Handled {
         let operation = route.matched.settings;
         let receipt = request::key_receipt(&head.headers, operation);
         let encodings = operation.compress.then(|| AcceptedEncodings::of(&head.headers));
         let recipient = route.recipient().connected(&head, headers::response_headers);
         let advisor = self.advisor(route.matched, &head);
-        if !retry::is_retry(&head.extensions) {
-            advisor.received(&head.headers);
-        }
         let length = declared_length(&head.headers);
-        let limit = route.body_limit(self, &head);
-        let step = match admitted {
-            Ok(identity) => {
-                self.protect(head, body, route, identity, operation.answer_within).await
+        if let (Err(Rejection { phase: Phase::Admit, problem }), _) = &preparation {
+            if !retry::is_retry(&head.extensions) {
+                advisor.received(&head.headers);
             }
-            Err(problem) => {
-                advisor.refused(&problem, &head.headers);
-                request_log::note_request_id(&Origin::of(&head.headers).request_id.0);
-                Err(problem)
-            }
-        };
-        let served = match step {
+            advisor.refused(problem, &head.headers);
+            request_log::note_request_id(&Origin::of(&head.headers).request_id.0);
+        }
+
+        let served = match self.protect(head, preparation, route, operation.answer_within).await {
             Ok(Ending::Done(next)) => Ok(next),
-            Ok(Ending::Wait(duplicate)) => Box::pin(self.wait(duplicate, route)).await,
+            Ok(Ending::Wait(duplicate)) => Box::pin(self.wait(duplicate, route, facts)).await,
             Err(problem) => Err(problem),
         };
         let mut next = served.unwrap_or_else(|it| Handled::Respond(operation.render_problem(it)));
@@ -290,35 +275,49 @@ impl Gateway {
         next
     }
 
-    /// One run of stages 6 to 11.
-    pub(super) async fn protect(
+    /// Runs stages 6 to 11 again, for a request that has waited.
+    pub(super) async fn protect_again(
         &self,
-        head: Parts,
-        body: Body,
+        buffered: BufferedRequest,
         route: Context<'_>,
-        identity: Identity,
+        facts: &Facts,
         answer_within: Millis,
     ) -> Result<Ending, Problem> {
-        let (Context { matched, client, message, .. }, operation) = (route, route.matched.settings);
-        let origin = Origin::of(&head.headers);
-        request_log::note_request_id(&origin.request_id.0);
-        let holder = self.holder(&identity, matched);
+        let (head, body) = buffered.into_parts();
+        let mut request = self.request(&head, body, route.matched, Sender::Again);
+        request.facts = facts.clone();
+        let prepared = request.prepare(self.records()).await.map(|verdict| match verdict {
+            Verdict::Protect(prepared) => prepared,
+            Verdict::Pass(_) => unreachable!("the same facts lead to the same decision"),
+        });
+        let reserved = request.source.reserved;
+        self.protect(head, (prepared, reserved), route, answer_within).await
+    }
+
+    /// One run of stages 8 to 11.
+    async fn protect(
+        &self,
+        head: Parts,
+        preparation: Preparation,
+        route: Context<'_>,
+        answer_within: Millis,
+    ) -> Result<Ending, Problem> {
+        let Context { matched, client, message } = route;
+        let operation = matched.settings;
         let head = Arc::new(head);
-        let memory = self.shared.resources.memory.for_holder(holder.clone());
-        let limit = route.body_limit(self, &head);
-        let reserve = |body| self.reserve(&holder, &memory, body, limit, operation);
-        let (body, slot, reservation) = grpc::buffer_unless_open(&head, body, reserve).await?;
-        let located = match self.locate(&head, &body, route, &identity, &memory).await {
-            Ok(located) => located,
-            Err(problem) => {
-                let response = operation.render_problem(problem);
-                let next = BufferedRequest::new(head, body).retry_if_outdated(response);
+        let (prepared, Reserved { body, slot, memory, response }) = match preparation {
+            (Ok(prepared), reserved) => (prepared, reserved.expect("a claim needs the body")),
+            // A newer policy may find the record.
+            (Err(Rejection { phase: Phase::Locate, problem }), Some(reserved)) => {
+                let request = BufferedRequest::new(head, reserved.body);
+                let next = request.retry_if_outdated(operation.render_problem(problem));
                 return Ok(Ending::Done(next));
             }
+            (Err(rejection), _) => return Err(rejection.problem),
         };
-        let prepared = self.prepare(located, &head, matched, &origin).await?;
-        let request = (&head, body.clone(), origin.request_id);
-        let mut job = self.job(request, route, &identity, prepared, memory).await;
+
+        let identity = prepared.caller.clone();
+        let mut job = self.job(&head, body.clone(), route, prepared, memory).await;
         if operation.resume_for().is_some() {
             Box::pin(self.store_request(&mut job, &head, matched, (client, &identity))).await?;
         }
@@ -327,48 +326,28 @@ impl Gateway {
         // Dropped with this future, on response or client disconnect.
         let (_waits, waiting) = ClientPresence::new();
         (job.waiting, job.answer_within, job.reservation) =
-            (waiting, answer_within, Some(reservation));
+            (waiting, answer_within, Some(response));
         Ok(Ending::after(execute(job, matched, slot, running)?.await?, buffered, identity))
-    }
-
-    /// Finds the record that decides a buffered request.
-    pub(super) async fn locate(
-        &self,
-        head: &Parts,
-        body: &Bytes,
-        route: Context<'_>,
-        identity: &Identity,
-        memory: &BodyMemory,
-    ) -> Result<Located, Problem> {
-        // Any gateway may have to resend a stored request, and must be able to decompress it.
-        let limit = match route.matched.settings.resume_for() {
-            Some(_) if !route.is_former => self.shared.settings.max_request_body.as_u64(),
-            _ => route.body_limit(self, head),
-        };
-        let subject = Subject::Request(self.decode(head, body, limit, memory).await?.into());
-        let search = self.search(head, Ok(identity), Mode::Enforce);
-        let located = search.locate_if(!route.is_former, subject).await?;
-        // Without a record, the former one has just ended, and the request is served again.
-        let located = located.ok_or(ServeAgain)?;
-        match retry::is_retry(&head.extensions) {
-            true => Box::pin(search.follow_redirects(located)).await,
-            false => Ok(located),
-        }
     }
 
     /// The inputs of stages 8 to 11, as if no client waited.
     pub(super) async fn job(
         &self,
-        (head, body, request_id): (&Arc<Parts>, Bytes, RequestId),
+        head: &Arc<Parts>,
+        body: Bytes,
         Context { matched, client, .. }: Context<'_>,
-        identity: &Identity,
-        (PreparedClaim { mut claim, input }, backend, key): Prepared,
+        prepared: Box<Prepared>,
         memory: BodyMemory,
     ) -> Box<Job> {
+        let shape = prepared.claim.input.shape().await;
+        let Prepared { claim, store: backend, caller, forwarding } = *prepared;
+        let PreparedClaim { mut claim, input } = claim;
+        let Forwarding { key, origin: Origin { request_id, .. } } = forwarding;
+        let identity = &caller;
         let operation = matched.settings;
         let claimant = memory.holder().map(Holder::claimant);
         let store_policy = self
-            .store_policy(matched, identity, (&head.uri, input.shape().await), memory)
+            .store_policy(matched, identity, (&head.uri, shape), memory)
             .with_latency(self.shared.latencies.of(&operation.name));
         // The record may require a journal although the policy no longer does.
         if let Some(journal) = &mut claim.journal
@@ -403,6 +382,22 @@ impl Gateway {
             reservation: None,
             claimant,
         })
+    }
+
+    /// What to store of the response to a request of this caller, target and shape.
+    pub(super) fn store_policy(
+        &self,
+        route: &RouteMatch<'_>,
+        identity: &Identity,
+        (target, shape): (&Uri, RequestShape),
+        memory: BodyMemory,
+    ) -> StorePolicy {
+        let caller = route.caller_kind(&identity.credential);
+        let rules = route.effect_rules(caller, self.shared.settings.answers_from);
+        let mut policy = StorePolicy::new(route.settings, rules.for_request(shape), memory);
+        policy.is_unverified = route.is_unverified(&identity.credential);
+        policy.redirects = Some(RedirectSource::new(&self.shared.policy, route, target.clone()));
+        policy
     }
 
     /// Returns a function that builds the headers with which a protected request is forwarded.

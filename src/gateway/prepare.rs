@@ -1,261 +1,343 @@
-//! Obtains the facts that the decision asks the gateway for, and turns a request into a claim.
+//! The one way from a request to its claim.
+//!
+//! [`Request::prepare`] has the phases, and ends with "pass", "reject" or a claim that is ready to
+//! submit. An entry point supplies only a [`Source`], which has the body and the caller, and its
+//! [`Mode`]:
+//!
+//! | Entry point | Body | Caller |
+//! |---|---|---|
+//! | The gateway (`proxied`) | Streams from the client | Authenticated and rate limited |
+//! | A background attempt (`proxied`) | Stored in the record | Authenticated again |
+//! | Shadow mode (`shadow`) | A copy of what was forwarded | Authenticated |
+//! | Middleware (`embedded`) | Part of the call | Named by the application |
+//! | `policy explain` (`dry_run`) | An argument | Identified without a server |
+//!
+//! The last one has no cluster, and so stops after the first phase.
 
-use std::mem::take;
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::body::Body;
-use bytes::Bytes;
-use http::Uri;
 use http::request::Parts;
-use http_body::Body as _;
 use protocol::execution::CLAIM_TIMEOUT;
+use protocol::{RecordName, RequestDigest, Scope};
 
-use super::Gateway;
-use super::body_limit::decode_in_steps;
-use super::decision::{BodyFacts, Buffered};
-use super::store_policy::StorePolicy;
-use crate::admission::{BodyMemory, Holder, MEDIUM_BODY_BYTES};
+use super::decision::{BodyFacts, Decision, EntryPoint, Facts, Pass, Routed, decide};
 use crate::auth::tenant::Identity;
-use crate::config::process::REQUEST_BODY_MAX;
-use crate::config::{Mode, RouteMatch};
-use crate::net::body::buffer;
-use crate::net::body::decompress::{Content, TooLarge};
-use crate::net::body::peek::{self, JsonEnd};
+use crate::config::{self, RouteMatch};
 use crate::net::offload;
-use crate::net::rpc::{RpcProtocol, protobuf};
-use crate::problem::{Code, Problem};
-use crate::protocols::{Extent, RequestShape, leading_operations};
+use crate::problem::{Problem, ServeAgain};
+use crate::protocols::Extent;
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
 use crate::service::claim_input::HttpRequest;
 use crate::service::context::Collector;
 use crate::service::details::Origin;
 use crate::service::journal::Proof;
-use crate::service::naming::{
-    Caller, FormerHeader, FormerInput, ForwardedKey, Located, Search, Subject, former_header,
-    former_input, has_former_key,
-};
-use crate::service::policy::retry;
-use crate::service::redirect::RedirectSource;
+use crate::service::naming::{Caller, ClusterPolicy, ForwardedKey, Located, Search, Subject};
+use crate::service::request_log;
 
-/// A claim, the store to submit it to, and the key to send upstream.
-pub(super) type Prepared = (PreparedClaim, Store, ForwardedKey);
-
-/// Reads a buffered body, on the blocking pool if it may be large.
-pub(super) async fn parse_body(
-    body: Buffered,
-    route: &RouteMatch<'_>,
-    head: &Parts,
-) -> Result<BodyFacts, Problem> {
-    let is_encoded = head.headers.contains_key(http::header::CONTENT_ENCODING);
-    let bytes =
-        body.bytes.as_ref().map_or(0, |it| if is_encoded { body.limit as usize } else { it.len() });
-    let (settings, request) = (Arc::clone(route.settings), HttpRequest::of_head(head));
-    offload::run(bytes, move || body.read(&settings, request)).await
+/// A request on the way to its claim.
+pub(super) struct Request<'a, S> {
+    pub(super) routed: Routed<'a>,
+    mode: Mode,
+    pub(super) source: S,
+    /// What is known so far. A request that is prepared again keeps these, and so is neither
+    /// authenticated nor rate limited twice.
+    pub(super) facts: Facts,
+    /// Whether the request is served again, because its first claim has met a newer policy, a
+    /// former record that has ended, or a stored redirect.
+    pub(super) is_retry: bool,
 }
 
-impl Gateway {
-    /// Reads `extent` of a body. Unless this fails, `body` can still be read from its start.
-    pub(super) async fn read_body(
-        &self,
-        head: &Parts,
-        body: &mut Body,
-        route: &RouteMatch<'_>,
-        extent: Extent,
-    ) -> Result<BodyFacts, Problem> {
-        let memory = self.memory_before_admission(head, route).await;
-        let limit = self.body_limit(head, route.settings);
-        let mut bytes = None;
-        if extent == Extent::FirstPart && body.size_hint().upper().is_none_or(|it| it > limit) {
-            (bytes, *body) =
-                leading_operations(&head.headers, take(body), memory.for_new_work()).await?;
-        }
-        match extent {
-            Extent::Nothing => bytes = body.is_end_stream().then(Bytes::new),
-            Extent::FirstMessage => {
-                let end = protobuf::first_message_end;
-                (bytes, *body) =
-                    peek::read(take(body), limit, memory.for_request_body(0), end).await?;
-            }
-            Extent::WholeIfSmall if body.size_hint().lower() > limit => {}
-            Extent::WholeIfSmall => {
-                (bytes, *body) =
-                    peek::read(take(body), limit, memory.for_request_body(0), |_| None).await?;
-            }
-            Extent::FirstPart if bytes.is_some() => {}
-            Extent::FirstPart | Extent::Whole => {
-                let reservation = memory.for_request_body(body.size_hint().lower());
-                let whole = buffer::read(take(body), limit, reservation).await?;
-                (bytes, *body) = (Some(whole.clone()), whole.into());
-            }
-        }
-        let parse = |limit| {
-            let reservation = memory.for_request_body(0);
-            parse_body(Buffered { extent, bytes: bytes.clone(), limit, reservation }, route, head)
+/// Where the body and the caller of a request come from. Each is asked for only when it is needed,
+/// so a request without a key is usually neither buffered nor authenticated.
+pub(super) trait Source {
+    /// Reads `extent` of the body. The request may still pass, and must then have all of it.
+    async fn peek(&mut self, request: &Routed<'_>, extent: Extent) -> Result<BodyFacts, Problem>;
+
+    /// Likewise reads as much as the previous key schemes do. `None` if they have no record of it.
+    async fn peek_former(&mut self, request: &Routed<'_>) -> Result<Option<HttpRequest>, Problem>;
+
+    /// Reads and decodes the whole body of a protected request.
+    async fn read(&mut self, request: &Routed<'_>, of: &Admitted) -> Result<HttpRequest, Problem>;
+
+    /// Authenticates the request.
+    async fn identify(&mut self, request: &Routed<'_>) -> Result<Identity, Problem>;
+
+    /// Whether that identity may send a protected request.
+    fn admit(&self, _request: &Routed<'_>, _identity: &Identity) -> Result<(), Problem> {
+        Ok(())
+    }
+
+    /// The caller whose records are searched.
+    fn caller<'a>(&'a self, head: &'a Parts, identity: Identified<'a>) -> Caller<'a>;
+}
+
+/// The result of [`Source::identify`].
+pub(super) type Identified<'a> = Result<&'a Identity, &'a Problem>;
+
+/// What the claim is for.
+#[derive(Clone)]
+pub(super) enum Mode {
+    /// The gateway sends the request upstream.
+    Gateway,
+    /// It resends the request that the record `name` has stored, with this digest.
+    Resend { name: RecordName, stored: Box<RequestDigest> },
+    /// The request has passed, and claims a record that no protected request uses.
+    Shadow,
+    /// Middleware calls the application.
+    Middleware {
+        attempt: String,
+        journal_database: Option<String>,
+        /// Whether the request's path was chosen because it leads to a former record.
+        needs_former: bool,
+        deadline: Instant,
+    },
+}
+
+/// The active policy, and the store of the records.
+#[derive(Clone, Copy)]
+pub(super) struct Records<'a> {
+    pub(super) policy: &'a Arc<ClusterPolicy>,
+    pub(super) store: &'a Store,
+}
+
+/// What happens to a request that is not rejected.
+pub(crate) enum Verdict<T> {
+    Protect(T),
+    Pass(Pass),
+}
+
+/// A request that a record decides.
+pub(super) struct Admitted {
+    pub(super) caller: Identity,
+    /// Whether the active policy would pass it, so that only an existing record may decide it.
+    pub(super) is_former: bool,
+}
+
+/// A claim, and what its holder needs to run the request.
+pub(crate) struct Prepared {
+    pub(crate) claim: PreparedClaim,
+    /// The store for every command on the record.
+    pub(crate) store: Store,
+    pub(crate) caller: Identity,
+    pub(crate) forwarding: Forwarding,
+}
+
+/// The key and the identifiers with which a request reaches the API.
+pub(crate) struct Forwarding {
+    pub(super) key: ForwardedKey,
+    pub(super) origin: Origin,
+}
+
+/// Why a request has no claim, and how far it has come.
+pub(super) struct Rejection {
+    pub(super) phase: Phase,
+    pub(super) problem: Problem,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    Admit,
+    Locate,
+    Build,
+}
+
+impl<'a, S: Source> Request<'a, S> {
+    pub(super) fn new(
+        mode: Mode,
+        policy: &'a ClusterPolicy,
+        route: &'a RouteMatch<'a>,
+        head: &'a Parts,
+        source: S,
+    ) -> Self {
+        let entry = match mode {
+            Mode::Gateway | Mode::Resend { .. } => EntryPoint::Gateway,
+            Mode::Shadow => EntryPoint::Shadow,
+            Mode::Middleware { .. } => EntryPoint::Middleware,
         };
-        decode_in_steps(&head.headers, bytes.as_ref().map_or(0, Bytes::len), limit, parse).await
+        let routed = Routed { entry, policy, route, head, path: head.uri.path() };
+        Self { routed, mode, source, facts: Facts::default(), is_retry: false }
     }
 
-    /// The budget for the body of a request that may turn out to be unprotected.
-    async fn memory_before_admission(&self, head: &Parts, route: &RouteMatch<'_>) -> BodyMemory {
-        self.shared.resources.memory.for_holder(match self.verified_caller(head).await {
-            Some(caller) => self.holder(&caller, route),
-            None => Holder::unidentified(&route.settings.name, route.settings.money),
-        })
-    }
-
-    /// Builds the claim for the record that decides a request.
+    /// Passes or rejects the request, or builds its claim. Nothing is written.
     pub(super) async fn prepare(
-        &self,
-        Located { mut record, store, subject, .. }: Located,
-        head: &Parts,
-        route: &RouteMatch<'_>,
-        origin: &Origin,
-    ) -> Result<Prepared, Problem> {
-        let collector =
-            Collector { policy: &self.shared.policy, route, record: &record, store: &store };
-        let context = collector.of_request(&head.headers).await?;
-        let (policy, origin) = (Arc::clone(&self.shared.policy), origin.clone());
-        offload::run(subject.bytes(), move || {
-            let route = subject.settings(&policy)?;
-            let builder = ClaimBuilder::new(&policy, &route, &record).origin(Some(&origin));
-            let builder = builder.context(context).proof(Proof::Gateway);
-            let claim = builder.build(&store, subject.into_content())?;
-            Ok((claim, store, record.upstream_key.take().expect("a request has an upstream key")))
+        &mut self,
+        records: Records<'_>,
+    ) -> Result<Verdict<Box<Prepared>>, Rejection> {
+        let failed = |phase| move |problem| Rejection { phase, problem };
+
+        let admitted = match self.admit(Some(records)).await.map_err(failed(Phase::Admit))? {
+            Verdict::Protect(admitted) => admitted,
+            Verdict::Pass(pass) => return Ok(Verdict::Pass(pass)),
+        };
+
+        // The rest is boxed, so that a request that passes does not carry its state.
+        Box::pin(async move {
+            let origin = Origin::of(&self.routed.head.headers);
+            request_log::note_request_id(&origin.request_id.0);
+
+            let located = self.locate(records, &admitted).await;
+            let located = located.map_err(failed(Phase::Locate))?;
+
+            let built = self.build(records, located, origin.clone(), None).await;
+            let (claim, store, key) = built.map_err(failed(Phase::Build))?;
+
+            let key = key.expect("a request with a key has an upstream key");
+            let forwarding = Forwarding { key, origin };
+            let prepared = Prepared { claim, store, caller: admitted.caller, forwarding };
+            Ok(Verdict::Protect(Box::new(prepared)))
         })
         .await
     }
 
-    /// What to store of the response to a request of this caller, target and shape.
-    pub(super) fn store_policy(
-        &self,
-        route: &RouteMatch<'_>,
-        identity: &Identity,
-        (target, shape): (&Uri, RequestShape),
-        memory: BodyMemory,
-    ) -> StorePolicy {
-        let caller = route.caller_kind(&identity.credential);
-        let rules = route.effect_rules(caller, self.shared.settings.answers_from);
-        let mut policy = StorePolicy::new(route.settings, rules.for_request(shape), memory);
-        policy.is_unverified = route.is_unverified(&identity.credential);
-        policy.redirects = Some(RedirectSource::new(&self.shared.policy, route, target.clone()));
-        policy
-    }
-
-    /// A search for the record of the request with this head.
-    pub(super) fn search<'a>(
-        &'a self,
-        head: &'a Parts,
-        identity: Result<&'a Identity, &'a Problem>,
-        mode: Mode,
-    ) -> Search<'a> {
-        Search {
-            policy: &self.shared.policy,
-            store: &self.shared.backend,
-            caller: Caller::Client { head, tenants: &self.shared.tenants, identity },
-            mode,
-            is_linearizable: retry::is_retry(&head.extensions),
-            deadline: Instant::now() + CLAIM_TIMEOUT.to_std(),
+    /// The first phase: obtains each fact that [`decide`] asks for, until it has an answer.
+    pub(super) async fn admit(
+        &mut self,
+        records: Option<Records<'_>>,
+    ) -> Result<Verdict<Admitted>, Problem> {
+        let request = self.routed;
+        loop {
+            match decide(&request, &self.facts) {
+                Decision::NeedBody(extent) => {
+                    self.facts.body = Some(Box::pin(self.source.peek(&request, extent)).await);
+                }
+                Decision::NeedFormerRecord => {
+                    let found = Box::pin(self.has_former_record(records)).await?;
+                    self.facts.has_former_record = Some(found);
+                }
+                Decision::NeedCaller => {
+                    let identity = self.source.identify(&request).await?;
+                    self.source.admit(&request, &identity)?;
+                    self.facts.caller = Some(identity);
+                }
+                Decision::Protect { caller, is_former } => {
+                    // A stored request may also have its record under the active policy's name.
+                    let is_former = is_former && !matches!(self.mode, Mode::Resend { .. });
+                    return Ok(Verdict::Protect(Admitted { caller, is_former }));
+                }
+                Decision::Pass(_) if self.needs_former() => return Err(ServeAgain.into()),
+                Decision::Pass(pass) => return Ok(Verdict::Pass(pass)),
+                Decision::Reject(problem) => return Err(problem),
+            }
         }
     }
 
     /// Whether a request that the active policy does not protect retries one that a former policy
-    /// did. Also returns the unchanged body.
-    pub(super) async fn has_former_record(
-        &self,
-        head: &Parts,
-        body: Body,
-        route: &RouteMatch<'_>,
-    ) -> Result<(bool, Body), Problem> {
-        let (policy, without_body) = (&self.shared.policy, HttpRequest::of_head(head));
-        let Some(input) = former_input(policy, &without_body) else { return Ok((false, body)) };
-        let header = former_header(policy, &without_body);
-        let limit = match header {
-            Some(FormerHeader::NeedsBody) => self.former_body_limit(),
-            _ => self.shared.settings.max_request_body.as_u64(),
-        };
-
-        // This gateway's limit says nothing about the gateway that took the first attempt.
-        let fits_no_gateway = body.size_hint().lower() > REQUEST_BODY_MAX.as_u64();
-        let (request, body) = self.read_former_input(head, body, route, input, limit).await?;
-        let request = match (request, header) {
-            (Some(request), _) => request,
-            (None, Some(FormerHeader::NamesRecord)) => without_body,
-            (None, Some(FormerHeader::NeedsBody)) if !fits_no_gateway => {
-                return Err(TooLarge { limit }.into());
-            }
-            (None, _) => return Ok((false, body)),
-        };
-
-        let (policy, bytes) = (Arc::clone(policy), request.content.body.len());
-        let keyed =
-            offload::run(bytes, move || has_former_key(&policy, &request).then_some(request));
-        let Some(request) = keyed.await else { return Ok((false, body)) };
-        let identity = self.identity(head, route).await;
-        let search = self.search(head, identity.as_ref(), Mode::Enforce);
-        Ok((search.locate_if(false, Subject::Request(request.into())).await?.is_some(), body))
-    }
-
-    /// As much of a request as the previous key schemes read, or `None` if that exceeds `limit`.
-    /// Also returns the unchanged body.
-    async fn read_former_input(
-        &self,
-        head: &Parts,
-        body: Body,
-        route: &RouteMatch<'_>,
-        input: FormerInput,
-        limit: u64,
-    ) -> Result<(Option<HttpRequest>, Body), Problem> {
-        // The client of a stream may wait for a response before it sends more.
-        let is_stream = body.size_hint().exact().is_none();
-        let is_framed = is_stream && RpcProtocol::of_body(&head.headers).is_some();
-        let reads_message = input == FormerInput::Protobuf;
-        if input == FormerInput::Head || (is_framed && !reads_message) {
-            return Ok((Some(HttpRequest::of_head(head)), body));
-        }
-        if body.size_hint().lower() > limit {
-            return Ok((None, body));
+    /// did.
+    async fn has_former_record(&mut self, records: Option<Records<'_>>) -> Result<bool, Problem> {
+        let Some(records) = records else { return Ok(false) };
+        // The request comes from its record, and is sent only if it leads back there.
+        if matches!(self.mode, Mode::Resend { .. }) {
+            return Ok(true);
         }
 
-        let memory = self.memory_before_admission(head, route).await;
-        let reservation = memory.for_request_body(body.size_hint().lower());
-        let (content, body) = if reads_message && protobuf::may_be_stream(&head.headers) {
-            peek::read(body, limit, reservation, protobuf::first_message_end).await?
-        } else {
-            let mut json = (is_stream && input == FormerInput::Json).then(JsonEnd::default);
-            peek::read(body, limit, reservation, |it| json.as_mut()?.find(it)).await?
-        };
-        let Some(content) = content else { return Ok((None, body)) };
-        match self.decode(head, &content, limit, &memory).await {
-            Err(problem) if problem.code() == Code::BodyTooLarge => Ok((None, body)),
-            decoded => Ok((Some(decoded?), body)),
-        }
-    }
-
-    /// Decompresses the body to at most `limit` bytes.
-    pub(super) async fn decode(
-        &self,
-        head: &Parts,
-        body: &Bytes,
-        limit: u64,
-        memory: &BodyMemory,
-    ) -> Result<HttpRequest, Problem> {
-        let is_encoded = head.headers.contains_key(http::header::CONTENT_ENCODING);
-        let decode = |limit: u64| {
-            // A few bytes can expand to an upload, which must not stall this thread.
-            let bytes = match is_encoded && !body.is_empty() {
-                true if limit > MEDIUM_BODY_BYTES => limit as usize,
-                true => body.len(),
-                false => 0,
+        let found = async {
+            let Some(request) = self.source.peek_former(&self.routed).await? else {
+                return Ok(false);
             };
-            let request = HttpRequest::of_head(head);
-            let (body, reservation) = (body.clone(), memory.for_request_body(0));
-            offload::run(bytes, move || {
-                let content = Content::held(&request.headers, &body, limit, reservation)?;
-                Ok(HttpRequest { content, ..request })
-            })
+            let identity = self.source.identify(&self.routed).await;
+            let search = self.search(records, identity.as_ref());
+            Ok(search.locate_if(false, Subject::Request(request.into())).await?.is_some())
         };
-        decode_in_steps(&head.headers, body.len(), limit, decode).await
+        match found.await {
+            // Shadow mode has copied a body that enforcement might never have read.
+            Err(_) if matches!(self.mode, Mode::Shadow) => Ok(false),
+            found => found,
+        }
+    }
+
+    /// The second phase: reads the body, and finds the record that decides the request.
+    pub(super) async fn locate(
+        &mut self,
+        records: Records<'_>,
+        admitted: &Admitted,
+    ) -> Result<Located, Problem> {
+        let subject = Subject::Request(self.source.read(&self.routed, admitted).await?.into());
+        let search = self.search(records, Ok(&admitted.caller));
+        let located = search.locate_if(!admitted.is_former, subject).await?;
+
+        // Without a former record, that record has just ended.
+        let located = located.filter(|it| it.is_former || !self.needs_former());
+        let mut located = located.ok_or(ServeAgain)?;
+
+        // Reading the redirects would cost every request a lookup. So they are read only once a
+        // claim, or the name of a stored request, has shown that there may be one.
+        let may_follow_redirect = match &self.mode {
+            Mode::Resend { name, .. } => records.store.stored_name(&located.record.name)? != *name,
+            Mode::Gateway | Mode::Shadow | Mode::Middleware { .. } => self.is_retry,
+        };
+        if may_follow_redirect {
+            located = Box::pin(search.follow_redirects(located)).await?;
+        }
+
+        // The request is the record's own, also if its claim did not compare cookie pieces.
+        if matches!(&self.mode, Mode::Resend { stored, .. } if !located.record.is_bound_like(stored))
+        {
+            located.record.pieces = None;
+        }
+        Ok(located)
+    }
+
+    /// The third phase: collects the context and fingerprints the request. In shadow mode, a
+    /// request without a key has a record too, in the scope `keyless`.
+    pub(super) async fn build(
+        &mut self,
+        records: Records<'_>,
+        Located { record, store, subject, .. }: Located,
+        origin: Origin,
+        keyless: Option<Scope>,
+    ) -> Result<(PreparedClaim, Store, Option<ForwardedKey>), Problem> {
+        let Routed { policy, route, head, .. } = self.routed;
+        let collector = Collector { policy, route, record: &record, store: &store };
+        let context = collector.of_request(&head.headers).await?;
+
+        let policy = Arc::clone(records.policy);
+        let mode = self.mode.clone();
+        offload::run(subject.bytes(), move || {
+            let route = subject.settings(&policy)?;
+            let content = subject.into_content();
+            let builder = ClaimBuilder::new(&policy, &route, &record);
+            let builder = builder.context(context).origin(Some(&origin));
+
+            let claim = match &mode {
+                Mode::Gateway | Mode::Resend { .. } => {
+                    builder.proof(Proof::Gateway).build(&store, content)
+                }
+                Mode::Shadow => builder.build_shadow(&store, content, keyless.as_ref()),
+                Mode::Middleware { attempt, journal_database, .. } => {
+                    let proof = Proof::declared(journal_database.as_deref());
+                    builder.attempt(attempt).proof(proof).build(&store, content)
+                }
+            };
+            Ok((claim?, store, record.upstream_key))
+        })
+        .await
+    }
+
+    fn search<'s>(&'s self, records: Records<'s>, identity: Identified<'s>) -> Search<'s> {
+        let is_shadow = matches!(self.mode, Mode::Shadow);
+        Search {
+            policy: records.policy,
+            store: records.store,
+            caller: self.source.caller(self.routed.head, identity),
+            mode: if is_shadow { config::Mode::Shadow } else { config::Mode::Enforce },
+            // An observed request is not served again if its former record turns out to be gone.
+            is_linearizable: self.is_retry || is_shadow,
+            deadline: match self.mode {
+                Mode::Middleware { deadline, .. } => deadline,
+                _ => Instant::now() + CLAIM_TIMEOUT.to_std(),
+            },
+        }
+    }
+
+    fn needs_former(&self) -> bool {
+        matches!(self.mode, Mode::Middleware { needs_former: true, .. })
+    }
+}
+
+impl From<Rejection> for Problem {
+    fn from(rejection: Rejection) -> Self {
+        rejection.problem
     }
 }

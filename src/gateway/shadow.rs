@@ -18,8 +18,8 @@ use axum::body::Body;
 use axum::response::Response;
 use http::request::Parts;
 use protocol::command::Grant;
-use protocol::record::{OnUnknown, RecordPolicy, Retention};
-use protocol::{Command, CommandOutput, Millis, Outcome, RecordName, ReleaseEvidence, Scope};
+use protocol::record::OnUnknown;
+use protocol::{Command, CommandOutput, Outcome, RecordName, ReleaseEvidence};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until};
 
@@ -29,34 +29,30 @@ use self::tee::{BodyCopy, End, Tee};
 use self::verdict::Verdict;
 pub(super) use self::verdict::register_metrics;
 use super::Gateway;
-use super::decision::{Decision, EntryPoint, Facts, Reason, Routed, decide};
+use super::decision::{BodyFacts, Reason, Routed};
 use super::headers::{IGNORED, STATUS};
+use super::prepare::{self, Admitted, Identified, Mode, Prepared, Request, Source};
 use super::store_policy::StorePolicy;
+use crate::admission::BodyMemory;
 use crate::advice::{Advisor, declared_length};
 use crate::auth::tenant::Identity;
-use crate::config::{Mode, OperationSettings, ReplayMode, RouteMatch};
+use crate::config::{ReplayMode, RouteMatch};
 use crate::net::body::decompress::TooLarge;
 use crate::net::listener::validate;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
+use crate::protocols::Extent;
 use crate::protocols::grpc::{self, RequestStream};
 use crate::service::backend::Store;
-use crate::service::claim::{ClaimBuilder, PreparedClaim};
+use crate::service::claim::PreparedClaim;
 use crate::service::claim_input::HttpRequest;
-use crate::service::context::Collector;
-use crate::service::naming::{Located, NamedRecord, Subject};
+use crate::service::details::Origin;
+use crate::service::naming::{Caller, Located, NamedRecord, Subject};
 use crate::service::redirect::follower;
 use crate::service::submit;
 
 /// Maximum concurrent observations.
 const OBSERVED_MAX: usize = crate::admission::EXECUTIONS_MIN;
-
-/// Identical keyless requests within this window count as duplicates. It covers automatic retries
-/// but not most deliberate repeat orders.
-const TWIN_WINDOW: Millis = Millis::from_secs(60);
-
-/// Caps the retention of shadow records to limit disk usage. Most clients retry within hours.
-const KNOWN_MAX: Millis = Millis::from_secs(7 * 86_400);
 
 /// Timeout for a shard command.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -213,53 +209,42 @@ impl<'a> Observer<'a> {
     /// Returns the verdict, and the grant if the request would have executed under a key.
     async fn evaluate(&self) -> Result<(Verdict, Option<Granted>), Problem> {
         let Self { gateway, head, route, .. } = self;
-        let request = Routed::new(EntryPoint::Shadow, &gateway.shared.policy, route, head);
-        let mut facts = Facts::none();
-        loop {
-            match decide(&request, &facts) {
-                Decision::NeedBody(extent) => {
-                    let mut body = Body::from(self.body.bytes.clone());
-                    facts.body = Some(gateway.read_body(head, &mut body, route, extent).await);
-                }
-                Decision::NeedFormerRecord => {
-                    let found = async { self.locate(&self.identity().await?, true).await };
-                    facts.has_former_record = Some(matches!(found.await, Ok(Some(_))));
-                }
-                Decision::NeedCaller => facts.caller = Some(gateway.identity(head, route).await),
-                Decision::Protect { caller, is_former } => {
-                    return self.protect(&caller, is_former).await;
-                }
-                Decision::Pass(pass) => {
-                    let symptom = pass.symptom(&head.headers, route.settings);
-                    pass.show(&self.advisor, symptom, &head.headers, route.settings);
-                    let is_twin = pass.reason != Reason::Harmless && self.has_twin().await?;
-                    return Ok((
-                        if is_twin { Verdict::KeylessTwin } else { Verdict::Keyless },
-                        None,
-                    ));
-                }
-                Decision::Reject(problem) => return Err(problem),
+        let mut request = Request::new(Mode::Shadow, &gateway.shared.policy, route, head, self);
+        match request.prepare(gateway.records()).await {
+            Ok(prepare::Verdict::Protect(prepared)) => self.protect(request, prepared).await,
+            Ok(prepare::Verdict::Pass(pass)) => {
+                let symptom = pass.symptom(&head.headers, route.settings);
+                pass.show(&self.advisor, symptom, &head.headers, route.settings);
+                let is_twin = pass.reason != Reason::Harmless && self.has_twin(request).await?;
+                Ok((if is_twin { Verdict::KeylessTwin } else { Verdict::Keyless }, None))
             }
+            // Its former record has just ended, so enforcement would pass it.
+            Err(rejection) if rejection.problem.serves_again() => Ok((Verdict::Keyless, None)),
+            Err(rejection) => Err(rejection.problem),
         }
     }
 
     /// Claims the request's key, and waits for an earlier request as long as a duplicate would.
     async fn protect(
         &self,
-        caller: &Identity,
-        is_former: bool,
+        mut request: Request<'_, &Self>,
+        mut prepared: Box<Prepared>,
     ) -> Result<(Verdict, Option<Granted>), Problem> {
-        let Some(located) = self.locate(caller, is_former).await? else {
-            return Ok((Verdict::Keyless, None));
-        };
-        let (mut store, mut prepared, mut decided) = self.claim_record(located).await?;
-        if follower::is_possible(&decided, &prepared.input)
-            && let Some(located) = self.locate(caller, is_former).await?
-        {
-            let search = self.gateway.search(self.head, Ok(caller), Mode::Shadow);
-            let located = Box::pin(search.follow_redirects(located)).await?;
-            (store, prepared, decided) = self.claim_record(located).await?;
+        let mut decided = claim_record(&mut prepared).await?;
+        if follower::is_possible(&decided, &prepared.claim.input) {
+            request.is_retry = true;
+            match Box::pin(request.prepare(self.gateway.records())).await {
+                Ok(prepare::Verdict::Protect(again)) => {
+                    prepared = again;
+                    decided = claim_record(&mut prepared).await?;
+                }
+                Err(rejection) if !rejection.problem.serves_again() => return Err(rejection.into()),
+                // Its former record has ended since the claim, whose answer stands.
+                _ => {}
+            }
         }
+
+        let Prepared { claim: mut prepared, store, caller, .. } = *prepared;
         let (operation, began) = (self.route.settings, Instant::now());
         let ends = began + RECHECK_DELAY + operation.timing.wait.to_std();
         while matches!(decided.outcome, Outcome::InProgress { .. }) && Instant::now() < ends {
@@ -286,90 +271,77 @@ impl<'a> Observer<'a> {
         self.advisor.granted(&prepared.claim);
         let memory = self.gateway.shared.resources.memory.clone();
         let request = (&self.head.uri, prepared.input.shape().await);
-        let policy = self.gateway.store_policy(&self.route, caller, request, memory);
+        let policy = self.gateway.store_policy(&self.route, &caller, request, memory);
         Ok((Verdict::New, Some(Granted { store, name: prepared.claim.name, grant, policy })))
-    }
-
-    async fn claim_record(
-        &self,
-        Located { record, store, subject, .. }: Located,
-    ) -> Result<(Store, PreparedClaim, CommandOutput), Problem> {
-        let mut prepared = self.prepare(&store, record, subject, None).await?;
-        let decided = match claim(&store, &mut prepared).await {
-            // The claim may have removed a router's answer to another spelling.
-            Err(problem) if problem.serves_again() => {
-                prepared.claim.seen = store.seen(&prepared.claim.name)?;
-                claim(&store, &mut prepared).await?
-            }
-            decided => decided?,
-        };
-        Ok((store, prepared, decided))
     }
 
     /// Whether the same caller has just sent the same unprotected request. Enforcement neither
     /// authenticates nor buffers such a request, so failing at that is no rejection.
-    async fn has_twin(&self) -> Result<bool, Problem> {
+    async fn has_twin(&self, mut request: Request<'_, &Self>) -> Result<bool, Problem> {
+        let records = self.gateway.records();
         let named = async {
-            let caller = self.identity().await?;
-            let (request, policy) =
-                (self.request(&caller).await?, Arc::clone(&self.gateway.shared.policy));
-            offload::run(request.content.body.len(), move || {
-                let set = policy.set_of(&caller.tenant);
-                NamedRecord::keyless(&request.route(&policy), &caller, &request, set)
-                    .map(|it| (it, request))
+            let caller = request.source.identify(&request.routed).await?;
+            let admitted = Admitted { caller, is_former: false };
+            let read = request.source.read(&request.routed, &admitted).await?;
+            let policy = Arc::clone(records.policy);
+            offload::run(read.content.body.len(), move || {
+                let set = policy.set_of(&admitted.caller.tenant);
+                NamedRecord::keyless(&read.route(&policy), &admitted.caller, &read, set)
+                    .map(|it| (it, Subject::Request(read.into())))
             })
             .await
         };
-        let Ok(((record, scope), request)) = named.await else { return Ok(false) };
-        let store = &self.gateway.shared.backend;
-        let mut prepared =
-            self.prepare(store, record, Subject::Request(request.into()), Some(scope)).await?;
-        Ok(matches!(claim(store, &mut prepared).await?.outcome, Outcome::InProgress { .. }))
+        let Ok(((record, scope), subject)) = named.await else { return Ok(false) };
+
+        let located = Located { record, store: records.store.clone(), subject, is_former: false };
+        let origin = Origin::of(&self.head.headers);
+        let (mut prepared, store, _) = request.build(records, located, origin, Some(scope)).await?;
+        Ok(matches!(claim(&store, &mut prepared).await?.outcome, Outcome::InProgress { .. }))
     }
 
-    /// The caller of a request that enforcement might not authenticate.
-    async fn identity(&self) -> Result<Identity, Problem> {
+    async fn decode(&self, memory: &BodyMemory) -> Result<HttpRequest, Problem> {
+        self.unbuffered.clone().map_or(Ok(()), Err)?;
+        let limit = self.gateway.body_limit(self.head, self.route.settings);
+        self.gateway.decode(self.head, &self.body.bytes, limit, memory).await
+    }
+}
+
+impl Source for &Observer<'_> {
+    async fn peek(&mut self, _: &Routed<'_>, extent: Extent) -> Result<BodyFacts, Problem> {
+        let mut body = Body::from(self.body.bytes.clone());
+        self.gateway.read_body(self.head, &mut body, &self.route, extent).await
+    }
+
+    async fn peek_former(&mut self, _: &Routed<'_>) -> Result<Option<HttpRequest>, Problem> {
+        let memory = self.gateway.memory_before_admission(self.head, &self.route).await;
+        self.decode(&memory).await.map(Some)
+    }
+
+    async fn read(&mut self, _: &Routed<'_>, of: &Admitted) -> Result<HttpRequest, Problem> {
+        let holder = self.gateway.holder(&of.caller, &self.route);
+        self.decode(&self.gateway.shared.resources.memory.for_holder(holder)).await
+    }
+
+    /// Enforcement might not authenticate the request, so its credential may be ambiguous.
+    async fn identify(&mut self, _: &Routed<'_>) -> Result<Identity, Problem> {
         validate::check_protected(self.head)?;
         self.gateway.identity(self.head, &self.route).await
     }
 
-    async fn request(&self, caller: &Identity) -> Result<HttpRequest, Problem> {
-        self.unbuffered.clone().map_or(Ok(()), Err)?;
-        let holder = self.gateway.holder(caller, &self.route);
-        let memory = self.gateway.shared.resources.memory.for_holder(holder);
-        let limit = self.gateway.body_limit(self.head, self.route.settings);
-        self.gateway.decode(self.head, &self.body.bytes, limit, &memory).await
+    fn caller<'a>(&'a self, head: &'a Parts, identity: Identified<'a>) -> Caller<'a> {
+        Caller::Client { head, tenants: &self.gateway.shared.tenants, identity }
     }
+}
 
-    async fn locate(&self, caller: &Identity, is_former: bool) -> Result<Option<Located>, Problem> {
-        let mut search = self.gateway.search(self.head, Ok(caller), Mode::Shadow);
-        search.is_linearizable = true;
-        search.locate_if(!is_former, Subject::Request(self.request(caller).await?.into())).await
-    }
-
-    /// Builds the claim of `record`, which has the scope `keyless` if the request has no key.
-    async fn prepare(
-        &self,
-        store: &Store,
-        record: NamedRecord,
-        subject: Subject,
-        keyless: Option<Scope>,
-    ) -> Result<PreparedClaim, Problem> {
-        let (policy, store) = (Arc::clone(&self.gateway.shared.policy), store.clone());
-        let collector =
-            Collector { policy: &policy, route: &self.route, record: &record, store: &store };
-        let context = collector.of_request(&self.head.headers).await?;
-        offload::run(subject.bytes(), move || {
-            let route = subject.settings(&policy)?;
-            // Keyless records are never completed; they expire with their lease.
-            let lease = if keyless.is_some() { TWIN_WINDOW } else { route.settings.max_execution };
-            ClaimBuilder::new(&policy, &route, &record)
-                .context(context)
-                .lease(lease)
-                .terms(terms(route.settings))
-                .build_shadow(&store, subject.into_content(), keyless.as_ref())
-        })
-        .await
+async fn claim_record(prepared: &mut Prepared) -> Result<CommandOutput, Problem> {
+    let Prepared { claim: prepared, store, .. } = prepared;
+    match claim(store, prepared).await {
+        // The claim may have removed a router's answer to another spelling.
+        Err(problem) if problem.serves_again() => {
+            prepared.claim.seen = store.seen(&prepared.claim.name)?;
+            claim(store, prepared).await
+        }
+        decided => decided,
     }
 }
 
@@ -380,18 +352,4 @@ async fn claim(store: &Store, prepared: &mut PreparedClaim) -> Result<CommandOut
 
 fn deadline() -> std::time::Instant {
     std::time::Instant::now() + SUBMIT_TIMEOUT
-}
-
-/// The policy for shadow records: capped retention, and unknown outcomes are forgotten.
-fn terms(operation: &OperationSettings) -> RecordPolicy {
-    let retention = match operation.retention {
-        Retention::For(span) => span.min(KNOWN_MAX),
-        Retention::Forever => KNOWN_MAX,
-    };
-    RecordPolicy {
-        retention: Retention::For(retention),
-        on_unknown: OnUnknown::Forget,
-        max_execution: operation.max_execution,
-        expires_unknown: false,
-    }
 }

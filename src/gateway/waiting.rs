@@ -18,6 +18,7 @@ use protocol::{Millis, RecordName};
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub(super) use self::waiters::Waiters;
+use super::decision::Facts;
 use super::driver::Job;
 use super::pipeline::{Context, Ending};
 use super::{Gateway, metrics};
@@ -103,6 +104,7 @@ impl Gateway {
         &self,
         mut duplicate: Box<Duplicate>,
         route: Context<'_>,
+        facts: &Facts,
     ) -> Result<Handled, Problem> {
         let (settings, started) = (route.matched.settings, Instant::now());
         let wait = settings.timing.wait.to_std();
@@ -137,9 +139,8 @@ impl Gateway {
             metrics::waited("finished");
             let waited = Millis::new(started.elapsed().as_millis() as u64);
             let answer_within = settings.answer_within.minus(waited).max(RESPONSE_TIMEOUT_MIN);
-            let (head, body) = request.into_parts();
             // A failure must not report that nothing was executed: the first request may have been.
-            match self.protect(head, body, route, identity, answer_within).await {
+            match self.protect_again(request, route, facts, answer_within).await {
                 Ok(Ending::Wait(again)) if wait.is_zero() || !has_finished => {
                     return Err(again.conflict.problem);
                 }

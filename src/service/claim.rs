@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster::features::{CALLER_TAGS, SAFER_MISSES};
 use http::HeaderMap;
 use protocol::fingerprint::OutlineKey;
-use protocol::record::{OnUnknown, RecordPolicy};
+use protocol::record::{OnUnknown, RecordPolicy, Retention};
 use protocol::{
     Claim, Fence, Fingerprint, HolderId, Millis, RecordName, Scope, Token, anonymous_holder,
 };
@@ -17,9 +17,16 @@ use super::details::{Details, NewDetails, Origin, UpstreamKey, own_gateway};
 use super::journal::Proof;
 use super::naming::{ForwardedKey, NamedRecord};
 use crate::auth::tenant::{Identity, has_long_token, requires_match, shares_with_unverified};
-use crate::config::RouteMatch;
+use crate::config::{OperationSettings, RouteMatch};
 use crate::problem::{Code, Problem};
 use crate::service::naming::ClusterPolicy;
+
+/// Identical keyless requests within this window count as duplicates. It covers automatic retries
+/// but not most deliberate repeat orders.
+const TWIN_WINDOW: Millis = Millis::from_secs(60);
+
+/// Caps the retention of shadow records to limit disk usage. Most clients retry within hours.
+const SHADOW_RETENTION_MAX: Millis = Millis::from_secs(7 * 86_400);
 
 /// A claim that is ready to submit.
 pub(crate) struct PreparedClaim {
@@ -225,7 +232,12 @@ impl<'a> ClaimBuilder<'a> {
         // Shadow mode tells no client which fields differ, so outlines need no per-record key.
         let key = || OutlineKey::new(&store.outline_secret(), &RecordName::from_bytes(vec![]));
         let input = ClaimInput::new(content, key).routed_as(Some(self.route.settings.clone()));
-        self.finish(store, input, |fingerprint| name(fingerprint).observed())
+
+        // Keyless records are never completed; they expire with their lease.
+        let settings = self.route.settings;
+        let lease = if keyless.is_some() { TWIN_WINDOW } else { settings.max_execution };
+        let builder = self.lease(lease).terms(shadow_terms(settings));
+        builder.finish(store, input, |fingerprint| name(fingerprint).observed())
     }
 
     fn finish(
@@ -277,6 +289,20 @@ impl<'a> ClaimBuilder<'a> {
             name,
         };
         Ok(PreparedClaim { claim, input: Arc::new(input) })
+    }
+}
+
+/// The policy for shadow records: capped retention, and unknown outcomes are forgotten.
+fn shadow_terms(operation: &OperationSettings) -> RecordPolicy {
+    let retention = match operation.retention {
+        Retention::For(span) => span.min(SHADOW_RETENTION_MAX),
+        Retention::Forever => SHADOW_RETENTION_MAX,
+    };
+    RecordPolicy {
+        retention: Retention::For(retention),
+        on_unknown: OnUnknown::Forget,
+        max_execution: operation.max_execution,
+        expires_unknown: false,
     }
 }
 

@@ -26,6 +26,7 @@ use crate::advice::{Advisor, declared_length};
 use crate::api::{Api, extract, json, metrics};
 use crate::config::RouteMatch;
 use crate::gateway::embedded::{self, Delivery, Finished, Incoming};
+use crate::gateway::prepare::{Prepared, Verdict};
 use crate::gateway::{error_pages, grant_proof};
 use crate::net::{json_rpc, offload};
 use crate::problem::{Audience, Code, Problem};
@@ -35,7 +36,6 @@ use crate::service::backend::Store;
 use crate::service::blocked_key;
 use crate::service::claim::PreparedClaim;
 use crate::service::claim_input::ClaimInput;
-use crate::service::context::Collector;
 use crate::service::journal::{blocked, note_grant, wire};
 use crate::service::policy::retry::Handled;
 use crate::service::redirect::RedirectSource;
@@ -142,22 +142,16 @@ async fn decide(
 ) -> Result<Response, Problem> {
     let (started, operation) = (Instant::now(), route.settings);
     let advisor = || Advisor::new(&api.policy, route, &incoming.head);
-    let located = match incoming.locate(&api.policy, &api.backend, call.deadline).await? {
-        Ok(located) => located,
-        Err(unprotected) => {
+    let prepared = match incoming.prepare(&api.policy, &api.backend, call.deadline).await? {
+        Verdict::Protect(prepared) => prepared,
+        Verdict::Pass(unprotected) => {
             let traffic = api.traffic.of(&operation.name);
             let added =
                 embedded::pass(unprotected, &incoming.head.headers, operation, traffic, advisor);
             return Ok(pass(&added, None));
         }
     };
-    let (policy, request) = (Arc::clone(&api.policy), Arc::clone(incoming));
-    let collector =
-        Collector { policy: &policy, route, record: &located.record, store: &located.store };
-    let context = collector.of_request(&incoming.head.headers).await?;
-    let bytes = located.subject.bytes();
-    let prepared = offload::run(bytes, move || request.prepare(&policy, located, context));
-    let (PreparedClaim { claim, input }, store, forwarding) = prepared.await?;
+    let Prepared { claim: PreparedClaim { claim, input }, store, forwarding, .. } = *prepared;
     call.admit(api)?;
     let (shape, lease) = (input.shape().await, claim.lease);
     let mut pending = PendingClaim::new(&store, claim);

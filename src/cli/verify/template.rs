@@ -205,7 +205,7 @@ impl<'a> Template<'a> {
         // The run goes on to compare the gateway's refusal of a caller with the API's response.
         let is_stranger =
             run.verdict.as_ref().is_err_and(|problem| problem.code() == Code::Unauthenticated);
-        if is_stranger || matches!(run.verdict, Ok(Verdict::Protect)) {
+        if is_stranger || matches!(run.verdict, Ok(Verdict::Protect(()))) {
             return Ok(());
         }
         let reason = match *request.method() {

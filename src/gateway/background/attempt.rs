@@ -13,15 +13,14 @@ use protocol::{Command, Millis, Record};
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
-use crate::auth::tenant::Identity;
-use crate::config::{Mode, RouteMatch};
+use crate::config::RouteMatch;
 use crate::gateway::Gateway;
-use crate::gateway::decision::{Decision, EntryPoint, Facts, Routed, decide};
 use crate::gateway::pipeline::Context;
+use crate::gateway::prepare::{Mode, Request, Verdict};
+use crate::gateway::proxied::{Proxied, Reserved, Sender};
 use crate::gateway::stored_request::Original;
 use crate::problem::{Code, Problem};
 use crate::service::backend::latest_metadata;
-use crate::service::details::Origin;
 use crate::service::next::handler_state;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -115,65 +114,34 @@ impl Gateway {
         if route.service.unwrap_or_default() != original.service {
             return Err(Refusal::ForNow(Obstacle::Rerouted));
         }
-        let identity = self.admit_stored(&original, &route).await?;
-        self.check_operation(&route, generation, version).await?;
-        let holder = self.holder(&identity, &route);
-        let memory = self.shared.resources.memory.for_holder(holder.clone());
-        let body = original.body.clone().into();
-        let limit = self.body_limit(head, route.settings);
-        let (body, slot, reservation) =
-            self.reserve(&holder, &memory, body, limit, route.settings).await?;
+        let mode = Mode::Resend { name: name.clone(), stored: Box::new(generation.print.clone()) };
+        let source = Proxied::new(self, Sender::Record(&original), original.body.clone().into());
+        let mut request = Request::new(mode, policy, &route, head, source);
+
+        // The operation is checked before the request takes an execution slot.
+        if let Verdict::Protect(_) = request.admit(Some(self.records())).await? {
+            self.check_operation(&route, generation, version).await?;
+        }
+        let verdict = request.prepare(self.records()).await.map_err(Problem::from)?;
+        let (Verdict::Protect(prepared), Some(reserved)) = (verdict, request.source.reserved)
+        else {
+            return Err(Refusal::ForNow(Obstacle::Rerouted));
+        };
+
+        let Reserved { body, slot, memory, response } = reserved;
+        let tenant = Arc::clone(&prepared.caller.tenant);
         let context = Context::without_client(&route, &original.client);
-        let mut located = self.locate(head, &body, context, &identity, &memory).await?;
-        if store.stored_name(&located.record.name)? != *name {
-            let search = self.search(head, Ok(&identity), Mode::Enforce);
-            located = Box::pin(search.follow_redirects(located)).await?;
-        }
-        // The request is the record's own, also if its claim did not compare cookie pieces.
-        if !located.record.is_bound_like(&generation.print) {
-            located.record.pieces = None;
-        }
-        let origin = Origin::of(&head.headers);
-        let prepared = self.prepare(located, head, &route, &origin).await?;
-        let request = (&Arc::new(head.clone()), body, origin.request_id);
-        let mut job = self.job(request, context, &identity, prepared, memory).await;
-        let is_same = identity.tenant == original.identity.tenant
+        let mut job = self.job(&Arc::new(head.clone()), body, context, prepared, memory).await;
+        let is_same = tenant == original.identity.tenant
             && job.backend.stored_name(&job.claim.name)? == *name;
         let journal = job.claim.journal.as_mut().filter(|_| is_same);
         let journal = journal.ok_or(Refusal::ForNow(Obstacle::Rerouted))?;
         (journal.resends, journal.is_background) = (Some(*fence), true);
-        (job.reservation, job.timing.early) = (Some(reservation), false);
+        (job.reservation, job.timing.early) = (Some(response), false);
         let (client, outcome) = oneshot::channel();
         let span = tracing::info_span!("execution", operation = %route.name);
         job.run(client, slot).instrument(span).await;
         Ok(outcome.await.map_or(Conclusion::Failed, |_| Conclusion::Finished))
-    }
-
-    /// Feeds the edge's decision, as a retry of the request would, and returns its caller.
-    async fn admit_stored(
-        &self,
-        original: &Original,
-        route: &RouteMatch<'_>,
-    ) -> Result<Identity, Refusal> {
-        let head = &original.head;
-        let request = Routed::new(EntryPoint::Gateway, &self.shared.policy, route, head);
-        let mut facts = Facts::none();
-        loop {
-            match decide(&request, &facts) {
-                Decision::NeedBody(extent) => {
-                    let mut body = original.body.clone().into();
-                    facts.body = Some(self.read_body(head, &mut body, route, extent).await);
-                }
-                // The request comes from its record, and is sent only if it leads back there.
-                Decision::NeedFormerRecord => facts.has_former_record = Some(true),
-                Decision::NeedCaller => {
-                    facts.caller = Some(self.identify_again(original, route).await)
-                }
-                Decision::Protect { caller, .. } => return Ok(caller),
-                Decision::Reject(problem) => return Err(problem.into()),
-                Decision::Pass(_) => return Err(Refusal::ForNow(Obstacle::Rerouted)),
-            }
-        }
     }
 
     /// Checks that the operation still stores requests, and that this gateway can resume them.
@@ -197,25 +165,6 @@ impl Gateway {
             }
             Some(Hold { obstacle, is_rechecked: true }) => Err(Refusal::ForNow(obstacle)),
             Some(Hold { obstacle, is_rechecked: false }) => Err(Refusal::UntilAsked(obstacle)),
-        }
-    }
-
-    /// Authenticates the request again. With `resume_auth = "first_attempt"`, a token need not
-    /// still be valid.
-    async fn identify_again(
-        &self,
-        original: &Original,
-        route: &RouteMatch<'_>,
-    ) -> Result<Identity, Problem> {
-        match self.identity(&original.head, route).await {
-            Err(problem)
-                if problem.code() == Code::Unauthenticated
-                    && route.settings.resume().is_some_and(|it| it.keeps_identity)
-                    && self.shared.tenants.accepts_tokens_of(&original.identity) =>
-            {
-                Ok(original.identity.clone())
-            }
-            identified => identified,
         }
     }
 }

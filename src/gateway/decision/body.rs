@@ -1,23 +1,30 @@
 //! Reduces a request body to what the decision depends on, so that it is parsed only once.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use http::header::CONTENT_ENCODING;
+use http::request::Parts;
 
 use super::head::is_keyed;
 use crate::admission::Reservation;
-use crate::config::OperationSettings;
+use crate::config::{OperationSettings, RouteMatch};
 use crate::net::body::decompress::{Content, TooLarge};
+use crate::net::offload;
 use crate::problem::Problem;
 use crate::protocols::{Extent, Message, Role};
 use crate::service::claim_input::HttpRequest;
 use crate::service::field_key::UnreadKey;
 
 /// What a body and the query show about their request.
+#[derive(Clone)]
 pub(in crate::gateway) struct BodyFacts {
     pub(super) message: Message,
     pub(super) key: FieldKey,
 }
 
 /// What the `key_from` fields hold.
+#[derive(Clone)]
 pub(super) enum FieldKey {
     /// They hold no key, or the decision does not depend on them.
     Absent,
@@ -38,12 +45,28 @@ pub(in crate::gateway) struct Buffered {
 }
 
 impl Buffered {
-    /// Reads the body of `request`, which has only its head so far.
+    /// Reads the body, on the blocking pool if it may be large.
     ///
     /// # Errors
     ///
     /// If a body that may hold the key is too large. Passing it could execute a key twice.
-    pub(in crate::gateway) fn read(
+    pub(in crate::gateway) async fn parse(
+        self,
+        route: &RouteMatch<'_>,
+        head: &Parts,
+    ) -> Result<BodyFacts, Problem> {
+        let bytes = match &self.bytes {
+            Some(_) if head.headers.contains_key(CONTENT_ENCODING) => self.limit as usize,
+            Some(bytes) => bytes.len(),
+            None => 0,
+        };
+        let settings = Arc::clone(route.settings);
+        let request = HttpRequest::of_head(head);
+        offload::run(bytes, move || self.read(&settings, request)).await
+    }
+
+    /// `request` has only its head so far.
+    fn read(
         self,
         settings: &OperationSettings,
         mut request: HttpRequest,

@@ -67,11 +67,17 @@ impl HttpRequest {
     /// The request's operation in `policy`.
     pub(crate) fn route<'a>(&self, policy: &'a ClusterPolicy) -> RouteMatch<'a> {
         let matching = |path: &str| policy.matching_request(&self.method, path, &self.headers);
-        let Some(path) = &self.route_path else { return matching(self.path()) };
-        let mut route = matching(path);
+        let mut route = self.matched(policy);
+        let Some(path) = &self.route_path else { return route };
         let whole = self.framework.as_ref().and_then(|it| it.whole_path(policy, &route, path));
         let named = matching(whole.as_deref().unwrap_or(self.path()));
         (route.name, route.service, route.path) = (named.name, named.service, named.path.or(whole));
         route
+    }
+
+    /// The operation whose settings apply. Unlike [`Self::route`], it may not name the record.
+    pub(super) fn matched<'a>(&self, policy: &'a ClusterPolicy) -> RouteMatch<'a> {
+        let path = self.route_path.as_deref().unwrap_or(self.path());
+        policy.matching_request(&self.method, path, &self.headers)
     }
 }

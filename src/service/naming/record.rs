@@ -78,7 +78,7 @@ impl Subject {
         policy: &'a ClusterPolicy,
     ) -> Result<RouteMatch<'a>, Problem> {
         match self {
-            Self::Request(request) => Ok(request.route(policy)),
+            Self::Request(request) => Ok(request.matched(policy)),
             Self::Call(call) => call.settings(policy),
         }
     }

@@ -52,7 +52,7 @@ impl Interpretation {
         routing.apply(api, call, &mut incoming).await?;
         let located = match incoming.locate(&api.policy, &api.backend, call.deadline).await {
             Err(problem) if problem.status().is_server_error() => return Err(problem),
-            located => located.ok().and_then(Result::ok),
+            located => located.ok().flatten(),
         };
         Ok(Self { incoming, record: located.map(|it| (it.record.name, it.store)) })
     }

@@ -48,7 +48,7 @@ impl Candidate {
         let mut incoming = Arc::new(incoming);
         let located = match incoming.locate(&api.policy, &api.backend, call.deadline).await {
             Err(problem) if problem.status().is_server_error() => return Err(problem),
-            located => located.ok().and_then(Result::ok),
+            located => located.ok().flatten(),
         };
         Arc::make_mut(&mut incoming).is_former = located.as_ref().is_some_and(|it| it.is_former);
         let (name, operation) = located.map(|it| (it.record.name, it.record.operation)).unzip();

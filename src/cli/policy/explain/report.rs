@@ -58,7 +58,7 @@ impl Report {
         };
         let could_be_protected = match run.verdict {
             Ok(Verdict::Pass(pass)) => matches!(pass.reason, Reason::Keyless | Reason::Observed),
-            Ok(Verdict::Protect) | Err(_) => true,
+            Ok(Verdict::Protect(())) | Err(_) => true,
         };
         if !could_be_protected || !policy.honours(&run.route) {
             return report;
@@ -147,7 +147,7 @@ pub(in crate::cli) fn operation(run: &DryRun<'_>) -> String {
 pub(in crate::cli) fn result(run: &DryRun<'_>) -> (&'static str, String) {
     let passes = |why: &str| ("pass", format!("It passes through unprotected, because {why}"));
     match &run.verdict {
-        Ok(Verdict::Protect) => ("protect", "It is protected.".to_owned()),
+        Ok(Verdict::Protect(())) => ("protect", "It is protected.".to_owned()),
         Ok(Verdict::Pass(pass)) => match pass.reason {
             Reason::Observed => {
                 ("observe", format!("It passes through, and shadow mode only observes it. {BELOW}"))
