@@ -129,6 +129,12 @@ impl Problem {
         if differs.is_empty() { problem } else { problem.member("differs", differs) }
     }
 
+    pub(crate) fn other_operation() -> Self {
+        let detail =
+            "this key was already used for another operation; this request was not executed";
+        Self::new(Code::OperationMismatch, detail)
+    }
+
     /// Maps a rejection decided at shard time `now` to a problem. Returns `None` for other
     /// outcomes.
     ///
@@ -138,10 +144,7 @@ impl Problem {
         let problem = match outcome {
             Outcome::InProgress { lease_until } => Self::in_progress(lease_until.since(now)),
             Outcome::Reused { .. } => Self::reused(Vec::new()),
-            Outcome::OtherOperation => Self::new(
-                Code::OperationMismatch,
-                "this key was already used for another operation; this request was not executed",
-            ),
+            Outcome::OtherOperation => Self::other_operation(),
             Outcome::Spent { .. } => Self::new(
                 Code::OutcomeIndeterminate,
                 "this attempt's lease expired and it may have executed the request, so it cannot \

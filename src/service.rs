@@ -24,6 +24,7 @@ pub(crate) mod record_key;
 pub(crate) mod redirect;
 pub(crate) mod replay;
 pub(crate) mod request_log;
+pub(crate) mod review;
 pub(crate) mod site;
 pub(crate) mod stats;
 pub(crate) mod sub_account;

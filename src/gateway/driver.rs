@@ -45,12 +45,10 @@ use crate::net::offload;
 use crate::problem::{Code, Problem, ServeAgain};
 use crate::service::backend::Store;
 use crate::service::blocked_key;
-use crate::service::claim_input::ClaimInput;
-use crate::service::misrouted;
+use crate::service::claim_input::{ClaimInput, Mismatch};
+use crate::service::journal;
 use crate::service::naming::ClusterPolicy;
-use crate::service::redirect::follower;
-use crate::service::submit::CheckError;
-use crate::service::{journal, submit};
+use crate::service::review::{self, Decided, ReviewError, Reviewed, review};
 
 /// Timeout for reading a record's expiry after a takeover: two global round trips. On timeout the
 /// response only lacks the expiry header.
@@ -105,6 +103,8 @@ struct Driver {
     replies: FuturesUnordered<BoxFuture<ShardReply>>,
     /// A persistent claim error to report to the client.
     refusal: Option<Box<Problem>>,
+    /// Why the latest reply shows that the key belongs to another request.
+    mismatch: Option<Box<Mismatch>>,
     /// When to retry, if the request was not sent because its route is failing.
     held_back: Option<Duration>,
     /// Whether a reply showed that an earlier attempt of this request may have executed.
@@ -159,6 +159,7 @@ impl Job {
             client: Some(client),
             replies: FuturesUnordered::new(),
             refusal: None,
+            mismatch: None,
             held_back: None,
             is_retry: false,
             steps: None,
@@ -195,7 +196,7 @@ impl Driver {
                 None => self.next_input().await,
             };
             if let Input::Attempt(event) = input {
-                let event = self.compared(event).await;
+                let event = self.reviewed(event).await;
                 self.is_retry |= shows_earlier_attempt(&event);
                 self.commit_stream(&event);
                 input = Input::Attempt(event);
@@ -292,38 +293,38 @@ impl Driver {
         )));
     }
 
-    /// Completes a shard's comparison. After a mismatch, the record's own rules may still match.
-    async fn compared(&mut self, event: Event) -> Event {
-        let event = match event {
-            Event::Reply { number, reply: Ok(decided) }
-                if self.job.input.requires_match()
-                    || misrouted::is_possible(&decided)
-                    || follower::is_possible(&decided, &self.job.input) =>
-            {
-                let Job { backend, claim, input, .. } = &*self.job;
-                let until = Instant::now() + SUBMIT_WAIT;
-                let checked = submit::withhold_unmatched(backend, claim, input, decided, until);
-                let (reply, refusal) = match checked.await {
-                    Ok(decided) => (Ok(decided), None),
-                    Err(CheckError::ServeAgain) => (Err(Failure::Lasting), Some(ServeAgain.into())),
-                    Err(CheckError::Submit(error)) => {
-                        (Err(failure(&error)), error.is_lasting().then(|| error.into()))
-                    }
-                };
-                self.refusal = refusal.map(Box::new);
-                Event::Reply { number, reply }
+    /// Completes a shard's reply with what only the request can show.
+    async fn reviewed(&mut self, event: Event) -> Event {
+        let Job { backend, claim, input, .. } = &*self.job;
+        let (number, output) = match event {
+            Event::Reply { number, reply: Ok(output) } if review::is_needed(&output, input) => {
+                (number, output)
             }
-            event => event,
+            event => return event,
         };
-        let Event::Reply { number, reply: Ok(decided) } = &event else { return event };
-        let Outcome::Reused { stored } = &decided.outcome else { return event };
-        let (input, own) = (Arc::clone(&self.job.input), self.job.claim.print.clone());
-        let stored = stored.clone();
-        let redigest = move || input.redigest(&stored, &own);
-        let redigest = offload::run(self.job.input.bytes(), redigest).await;
-        let Some(request_digest) = redigest else { return event };
-        self.job.claim.print = request_digest.clone();
-        Event::Reprinted { number: *number, basis: decided.basis, print: Box::new(request_digest) }
+
+        let reviewed = review(backend, claim, input, output, Instant::now() + SUBMIT_WAIT).await;
+        self.refusal = None;
+        let reply = match reviewed {
+            Ok(Reviewed::Adopt { digest, basis }) => {
+                self.job.claim.print = RequestDigest::clone(&digest);
+                return Event::Reprinted { number, basis, print: digest };
+            }
+            Ok(Reviewed::Final(Decided { output, mismatch })) => {
+                self.mismatch = mismatch;
+                Ok(output)
+            }
+            Err(ReviewError::ServeAgain) => {
+                self.refusal = Some(Box::new(ServeAgain.into()));
+                Err(Failure::Lasting)
+            }
+            Err(ReviewError::Submit(error)) => {
+                let failure = failure(&error);
+                self.refusal = error.is_lasting().then(|| Box::new(error.into()));
+                Err(failure)
+            }
+        };
+        Event::Reply { number, reply }
     }
 
     /// The stream, once it carries the client's response.
@@ -365,7 +366,9 @@ impl Driver {
             (ClientResponse::Replay(replay), Some(refresh)) => {
                 return self.refresh(client, refresh, *replay, reservation);
             }
-            (ClientResponse::Reused { stored }, _) => return self.differ(client, stored),
+            (ClientResponse::Reused { stored }, _) if let Some(mismatch) = self.mismatch.take() => {
+                return self.differ(client, stored, mismatch);
+            }
             (reply, _) => reply,
         };
         let mut upstream_reply = self.upstream_reply.take();
@@ -383,10 +386,8 @@ impl Driver {
             (reply, _) if let Some(promise) = self.promise(&reply) => {
                 return self.confirm_promise(client, promise, reply);
             }
-            (ClientResponse::OtherOperation, _)
-                if let Some(problem) = self.job.input.unproven_mismatch() =>
-            {
-                self.job.terms.render_problem(problem)
+            (ClientResponse::OtherOperation, _) if let Some(mismatch) = self.mismatch.take() => {
+                self.job.terms.render_problem(mismatch.report(&self.job.input))
             }
             (ClientResponse::ShardUnavailable, _) if self.is_retry => {
                 self.job.terms.render_problem(Problem::retry_unavailable())
@@ -418,18 +419,23 @@ impl Driver {
         let _ = client.send(response.into());
     }
 
-    /// Responds with `key-reused`, listing the fields that differ.
-    fn differ(&self, client: oneshot::Sender<Reply>, stored: Box<RequestDigest>) {
+    /// Responds with `key-reused`, once the advice has taken note of it.
+    fn differ(
+        &self,
+        client: oneshot::Sender<Reply>,
+        stored: Box<RequestDigest>,
+        mismatch: Box<Mismatch>,
+    ) {
         let (input, style) = (Arc::clone(&self.job.input), self.job.terms.style);
         let advisor = self.job.watch.advisor.clone();
         let in_flight = Arc::clone(&self.in_flight);
         tokio::spawn(async move {
             let bytes = input.bytes();
-            let compare = move || {
+            let report = move || {
                 advisor.reused(&input, &stored);
-                input.reused(&stored)
+                mismatch.report(&input)
             };
-            let problem = offload::run(bytes, compare).await;
+            let problem = offload::run(bytes, report).await;
             let _ = client.send(style.render(problem).into());
             drop(in_flight);
         });

@@ -347,7 +347,9 @@ async fn claim_record(prepared: &mut Prepared) -> Result<CommandOutput, Problem>
 
 async fn claim(store: &Store, prepared: &mut PreparedClaim) -> Result<CommandOutput, Problem> {
     let PreparedClaim { claim, input } = prepared;
-    submit::claim(store, claim, input, ReplayMode::Snapshot, deadline(), &mut false).await
+    let decided =
+        submit::claim(store, claim, input, ReplayMode::Snapshot, deadline(), &mut false).await?;
+    Ok(decided.output)
 }
 
 fn deadline() -> std::time::Instant {

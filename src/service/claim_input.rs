@@ -1,10 +1,11 @@
 //! The content of a claim, retained until the claim is decided.
 //!
-//! It is needed to recompute the fingerprint under an existing record's rules, and to report which
-//! fields differ on key reuse.
+//! It is needed to [`compare`] the request with a stored one.
 
 mod binding;
+mod compare;
 mod escapes;
+mod mismatch;
 mod parts;
 mod redigest;
 mod surrogates;
@@ -18,12 +19,14 @@ use protocol::fingerprint::{self, ListedHeader, OutlineKey, RequestParts, Rules}
 use protocol::{Fingerprint, RequestDigest};
 
 pub(crate) use self::binding::{Binding, is_from_anyone};
+pub(crate) use self::compare::{Compared, Conflict, compare};
 use self::escapes::Escapes;
+pub(crate) use self::mismatch::Mismatch;
 pub(crate) use self::redigest::normalized_fingerprint;
 use crate::config::{OperationSettings, Source};
 use crate::net::body::decompress::Content;
 use crate::net::offload;
-use crate::problem::{Code, OTHER_CREDENTIAL, Problem};
+use crate::problem::Problem;
 use crate::protocols::effect::router;
 use crate::protocols::{FieldSource, ParsedBody, Protocol, RequestShape};
 use crate::service::context::Context;
@@ -31,7 +34,6 @@ use crate::service::details::Comparison;
 use crate::service::naming::{Framework, PathVariant};
 use crate::service::site::Site;
 use crate::service::sub_account;
-use crate::telemetry::log_limit::LogLimit;
 
 /// A claim's content and outline key.
 #[derive(Clone)]
@@ -181,53 +183,6 @@ impl ClaimInput {
         Some(Site::new(settings, None, &self.request()?.method, path).route())
     }
 
-    /// The error that replaces `operation-mismatch`, if the record does not prove that this request
-    /// was never executed.
-    pub(crate) fn unproven_mismatch(&self) -> Option<Problem> {
-        self.meets_foreign.then(|| other_credential(self))
-    }
-
-    /// The `key-reused` error. Requests from different credentials cannot be compared, so this one
-    /// may be a retry of the stored one. Another caller learns nothing about the stored request.
-    pub(crate) fn reused(&self, stored: &RequestDigest) -> Problem {
-        if self.is_other_caller(stored) {
-            return other_credential(self);
-        }
-        // A header that the policy adds to the fingerprint is known to make another request.
-        if let Some(context) = self.context.as_ref().filter(|_| !self.differs_in_headers(stored))
-            && let Some(problem) = context.refusal(stored.context(), || self.route())
-        {
-            return problem;
-        }
-        if Protocol::of_fingerprint(&stored.fingerprint).has_envelope()
-            != self.protocol.has_envelope()
-        {
-            let detail = "the profile \"json-rpc\" was added or removed since this key was used; \
-                          if this is a retry, the request may have been executed";
-            return Problem::new(Code::KeyReused, detail).may_have_executed();
-        }
-        let differences = self.differences(stored);
-        if differences.is_empty()
-            && matches!(&self.content, ClaimContent::Request(it) if it.variant.is_uncertain)
-        {
-            let detail = "this key was already used with a different request, or with another \
-                          spelling of its path; if this is a retry, spell the path as before";
-            return Problem::new(Code::KeyReused, detail).may_have_executed();
-        }
-        if let Some(problem) = self.unproven_by_bytes(stored) {
-            return problem;
-        }
-        let is_same_caller = self.caller.is_some() || !self.may_meet_bound;
-        let parts = self.differing_parts(stored, !differences.is_empty(), is_same_caller);
-        let problem = parts::reused(differences, parts);
-        if is_same_caller {
-            return problem;
-        }
-        let detail = "this key was already used with a different request or credential; if this \
-                      is a retry, the request may have been executed";
-        problem.with_detail(detail).may_have_executed()
-    }
-
     /// The number of bytes to fingerprint.
     pub(crate) fn bytes(&self) -> usize {
         self.content.bytes()
@@ -329,22 +284,6 @@ impl ClaimInput {
     }
 }
 
-/// Refuses a key that another credential has used. Only the operator can cure that.
-fn other_credential(input: &ClaimInput) -> Problem {
-    static LOG: LogLimit = LogLimit::new();
-    if LOG.allows() {
-        tracing::warn!(
-            operation = input.route(),
-            "a key was refused because another credential has used it; keys must be random, and a \
-             retry must keep its credential, unless you choose another mode \
-             (docs/guides/first-policy.md)"
-        );
-    }
-    let detail = "this key was already used with a different credential, and the request may have \
-                  been executed; check its outcome before using a new key";
-    Problem::new(Code::KeyReused, detail).caused_by(OTHER_CREDENTIAL).may_have_executed()
-}
-
 impl HttpRequest {
     pub(crate) fn new(
         method: Method,
@@ -429,25 +368,5 @@ impl HttpRequest {
             body: normalized.as_ref().map_or(body, |it| &it.body),
             encoding: self.content.encoding.as_deref().map(str::as_bytes),
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use axum::response::IntoResponse;
-
-    use super::*;
-
-    #[test]
-    fn key_from_before_the_json_rpc_profile_may_have_executed() {
-        let input =
-            || ClaimInput::new(ClaimContent::Opaque(Fingerprint::UNKNOWN), || unreachable!());
-        let stored = RequestDigest::from(Fingerprint::UNKNOWN);
-        for (protocol, expected) in
-            [(Protocol::Http, "executed=no"), (Protocol::JsonRpc, "executed=unknown")]
-        {
-            let response = input().with_protocol(protocol).reused(&stored).into_response();
-            assert!(response.headers()["idempotency-problem"].to_str().unwrap().contains(expected));
-        }
     }
 }

@@ -17,6 +17,7 @@ mod stored;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::collect::Collector;
+pub(crate) use self::refusal::Differences;
 pub(crate) use self::stored::{account_headers, names_user};
 
 /// Which parts of a caller's requests are compared. Each includes those before it.
@@ -149,13 +150,13 @@ impl Context {
         rest.is_empty().then_some(Self { is_partial, entries, ..Self::empty(coverage) })
     }
 
-    /// Whether a request in this context may be a retry of one with the `stored` context.
-    pub(crate) fn matches(&self, stored: &[u8]) -> bool {
-        self.differences(stored).is_empty()
+    /// What keeps this request from being a retry of the one with the `stored` context, if anything.
+    pub(crate) fn differences(&self, stored: &[u8]) -> Option<Differences> {
+        let labels = self.differing_labels(stored);
+        (!labels.is_empty()).then(|| Differences { context: self.clone(), labels })
     }
 
-    /// The entries that keep this request from being a retry of the stored one.
-    fn differences(&self, stored: &[u8]) -> Vec<Label> {
+    fn differing_labels(&self, stored: &[u8]) -> Vec<Label> {
         if stored.is_empty() {
             return Vec::new();
         }

@@ -24,7 +24,7 @@ use sha2::{Digest, Sha256};
 use super::backend::Store;
 use super::claim_input::ClaimInput;
 use super::details::Details;
-use super::submit::CheckError;
+use super::review::ReviewError;
 use crate::config::{OperationSettings, variant};
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::effect::router::{self, Rejection};
@@ -102,7 +102,7 @@ pub(crate) fn is_possible(decided: &CommandOutput) -> bool {
 ///
 /// # Errors
 ///
-/// [`CheckError::ServeAgain`] once the record is removed and the key is free. Any other error means
+/// [`ReviewError::ServeAgain`] once the record is removed and the key is free. Any other error means
 /// that the record could not be read or removed.
 pub(super) async fn discard(
     store: &Store,
@@ -110,7 +110,7 @@ pub(super) async fn discard(
     input: &ClaimInput,
     decided: CommandOutput,
     deadline: Instant,
-) -> Result<CommandOutput, CheckError> {
+) -> Result<CommandOutput, ReviewError> {
     let (Outcome::Replay(replay), Some((operation, sent))) = (&decided.outcome, input.routed())
     else {
         return Ok(decided);
@@ -134,7 +134,7 @@ pub(super) async fn discard(
     store.submit(forget, deadline).await?;
     // A forgotten record refuses claims for this long, until no stale replica can replay it.
     tokio::time::sleep(FORGET_WAIT.to_std()).await;
-    Err(CheckError::ServeAgain)
+    Err(ReviewError::ServeAgain)
 }
 
 /// Whether `stored` holds a router's response to a path other than `sent`, the path of the retry.

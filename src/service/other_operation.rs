@@ -17,8 +17,8 @@ const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 const NAME_BYTES_MAX: usize = 200;
 
-/// Adds the operation of the record `name`, and the cure, to an `operation-mismatch` problem.
-pub(crate) async fn explain(problem: Problem, store: &Store, name: &RecordName) -> Problem {
+/// The `operation-mismatch` problem, with the operation of the record `name` and the cure.
+pub(crate) async fn explain(store: &Store, name: &RecordName) -> Problem {
     let read = Box::pin(store.read(name, Instant::now() + READ_TIMEOUT));
     let record = timeout(READ_TIMEOUT, read).await.ok().and_then(|found| found.ok()?.record);
     let other = record.as_ref().and_then(|record| match record {
@@ -30,7 +30,7 @@ pub(crate) async fn explain(problem: Problem, store: &Store, name: &RecordName) 
         Some(other) => format!("the operation {:?}", truncated(other, NAME_BYTES_MAX)),
         None => "another operation".to_owned(),
     };
-    let problem = problem.with_detail(&format!(
+    let problem = Problem::other_operation().with_detail(&format!(
         "this key was already used for {subject}, and this work was not executed; with scope = \
          \"account\", operations share their keys, so give these two scope = \"route\" in the \
          policy (docs/guides/workers.md#one-key-for-several-jobs)"

@@ -24,9 +24,11 @@ use crate::net::offload;
 use crate::problem::Problem;
 use crate::service::backend::Store;
 use crate::service::claim::{ClaimBuilder, PreparedClaim};
+use crate::service::claim_input::Mismatch;
 use crate::service::journal::{Proof, note_grant, wire};
 use crate::service::naming::{self, Located};
 use crate::service::policy::retry::Handled;
+use crate::service::review::Decided;
 use crate::service::{blocked_key, other_operation};
 
 /// The maximum attempt ID length in bytes, enough for two UUIDs and a host name.
@@ -101,7 +103,7 @@ pub(super) async fn decide(
     let (lease, mut pending) = (claim.lease, PendingClaim::new(&store, claim));
     let traffic = api.traffic.of(&operation);
     let decided = pending.decide(&input, replay, recipient, deadline).await;
-    let decided = decided.map_err(|problem| traffic.failed(problem))?;
+    let Decided { output: decided, mismatch } = decided.map_err(|it| traffic.failed(it))?;
     metrics::decided(started.elapsed());
     let now = decided.basis.time;
     let replayed_status = match &decided.outcome {
@@ -131,9 +133,6 @@ pub(super) async fn decide(
             let body = offload::run(bytes, move || outcome::replayed(replay, *retry, now));
             body.await.map(Claimed::Replayed).inspect(|_| traffic.replayed.increment(1))
         }
-        Outcome::Reused { stored } => {
-            Err(offload::run(input.bytes(), move || input.reused(&stored)).await)
-        }
         Outcome::InProgress { lease_until } => {
             Err(api.lease_stats.in_progress(&operation, lease_until.since(now)))
         }
@@ -141,10 +140,10 @@ pub(super) async fn decide(
             let problem = outcome::refused(&decided, indeterminate);
             Err(blocked_key::with_expiry(problem, &store, pending.name()).await)
         }
-        Outcome::OtherOperation => {
-            let problem = outcome::refused(&decided, indeterminate);
-            Err(other_operation::explain(problem, &store, pending.name()).await)
-        }
+        _ if let Some(mismatch) = mismatch => match *mismatch {
+            Mismatch::Operation => Err(other_operation::explain(&store, pending.name()).await),
+            mismatch => Err(mismatch.report(&input)),
+        },
         _ => Err(outcome::refused(&decided, indeterminate)),
     };
     counter.claimed(claimed.as_ref().map(|_| replayed_status).map_err(Problem::code));

@@ -35,10 +35,10 @@ use crate::protocols::effect::timing;
 use crate::service::backend::Store;
 use crate::service::blocked_key;
 use crate::service::claim::PreparedClaim;
-use crate::service::claim_input::ClaimInput;
 use crate::service::journal::{blocked, note_grant, wire};
 use crate::service::policy::retry::Handled;
 use crate::service::redirect::RedirectSource;
+use crate::service::review::Decided;
 use host::Interpretation;
 use messages::{
     Handle, HeaderLines, HttpClaimBody, HttpCompleteBody, HttpDecision, HttpGrant, HttpReleaseBody,
@@ -155,7 +155,8 @@ async fn decide(
     call.admit(api)?;
     let (shape, lease) = (input.shape().await, claim.lease);
     let mut pending = PendingClaim::new(&store, claim);
-    let decided = pending.decide(&input, operation.replay, &call.recipient, call.deadline).await?;
+    let Decided { output: decided, mismatch } =
+        pending.decide(&input, operation.replay, &call.recipient, call.deadline).await?;
     metrics::decided(started.elapsed());
     let (now, sent) = (decided.basis.time, &incoming.head.headers);
     let relay = Relay::of(sent);
@@ -228,7 +229,16 @@ async fn decide(
             let problem = outcome::refused(&decided, operation.indeterminate_status);
             return Err(blocked_key::with_expiry(problem, &store, pending.name()).await);
         }
-        _ => return Err(refused(route, input, decided, advisor()).await),
+        Outcome::Indeterminate => return Err(blocked(operation.indeterminate_status)),
+        outcome if let Some(mismatch) = mismatch => {
+            let problem = mismatch.report(&input);
+            if let Outcome::Reused { stored } = outcome {
+                let advisor = advisor();
+                offload::run(input.bytes(), move || advisor.reused(&input, &stored)).await;
+            }
+            return Err(problem);
+        }
+        _ => return Err(outcome::refused(&decided, operation.indeterminate_status)),
     };
     let (operation, added) = (route.name.to_string(), HeaderLines::of(added));
     let (name, rpc_call) = (pending.name().clone(), rpc_call.cloned());
@@ -284,27 +294,6 @@ fn block_as_ended(name: RecordName, grant: Grant) -> Command {
         keeps_journal: false,
         steps,
         starts_over: false,
-    }
-}
-
-/// The client's error for a claim that the shard rejected.
-async fn refused(
-    route: &RouteMatch<'_>,
-    input: Arc<ClaimInput>,
-    decided: CommandOutput,
-    advisor: Advisor,
-) -> Problem {
-    let status = route.settings.indeterminate_status;
-    match decided.outcome {
-        Outcome::Reused { stored } => {
-            offload::run(input.bytes(), move || {
-                advisor.reused(&input, &stored);
-                input.reused(&stored)
-            })
-            .await
-        }
-        Outcome::Indeterminate if route.settings.resume().is_some() => blocked(status),
-        _ => outcome::refused(&decided, status),
     }
 }
 

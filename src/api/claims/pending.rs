@@ -28,6 +28,7 @@ use crate::problem::{Code, Problem};
 use crate::service::backend::Store;
 use crate::service::claim_input::ClaimInput;
 use crate::service::quarantine::{awaits_lookup, until_looked_up};
+use crate::service::review::Decided;
 use crate::service::submit;
 
 /// Bounds the withdrawals that a process has in flight.
@@ -120,15 +121,15 @@ impl PendingClaim {
         replay: ReplayMode,
         recipient: &Recipient,
         deadline: Instant,
-    ) -> Result<CommandOutput, Problem> {
+    ) -> Result<Decided, Problem> {
         if recipient.recovers() {
-            return Box::pin(self.recover(deadline)).await;
+            return Box::pin(self.recover(deadline)).await.map(Decided::from);
         }
         let mut has_waited = false;
         loop {
             let decided = self.submit(input, replay, deadline).await?;
-            let now = decided.basis.time;
-            match decided.outcome {
+            let now = decided.output.basis.time;
+            match decided.output.outcome {
                 Outcome::InProgress { lease_until }
                     if !has_waited && awaits_lookup(&self.claim, lease_until.since(now)) =>
                 {
@@ -167,7 +168,7 @@ impl PendingClaim {
         input: &Arc<ClaimInput>,
         replay: ReplayMode,
         deadline: Instant,
-    ) -> Result<CommandOutput, Problem> {
+    ) -> Result<Decided, Problem> {
         // The handler can be dropped at any await.
         self.may_hold_grant = true;
         let (backend, claim, mut is_open) = (&self.backend, &mut self.claim, false);
@@ -188,7 +189,7 @@ impl PendingClaim {
             decided = Box::pin(again).await;
         }
 
-        self.may_hold_grant = match decided.as_ref().map(|decided| &decided.outcome) {
+        self.may_hold_grant = match decided.as_ref().map(|decided| &decided.output.outcome) {
             Ok(Outcome::Granted { grant, .. } | Outcome::Spent { grant }) => {
                 grant.token == self.claim.token
             }

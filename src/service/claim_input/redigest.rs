@@ -1,4 +1,4 @@
-//! Compares a request with a stored one whose digest differs, although it may be the same.
+//! Computes a request's digest again, under the rules and the spelling of a stored one.
 
 use protocol::{Fingerprint, RequestDigest};
 
@@ -14,41 +14,20 @@ impl ClaimInput {
         let is_respelled =
             target.and_then(escapes::normalized).is_some() || self.has_unpaired_surrogate();
         let normalized = match target {
-            _ if is_respelled => self.digest_like(digest, Escapes::Normalized).fingerprint.digest,
+            _ if is_respelled => self.normalized_like(digest),
             Some(_) => digest.fingerprint.digest,
             None => return,
         };
         digest.set_normalized(normalized);
     }
 
-    /// The digest with which a claim goes on after the shard has rejected `own` for `stored`, or
-    /// `None` if the key is in use for another request.
-    pub(crate) fn redigest(
+    /// Recomputes the digest if `stored` may have other rules, another version or another spelling
+    /// of the target than `own`. Returns it only if it then matches `stored`.
+    pub(super) fn matching(
         &self,
         stored: &RequestDigest,
         own: &RequestDigest,
     ) -> Option<RequestDigest> {
-        if own.differs_only_in_context(stored) {
-            self.context.as_ref().filter(|context| context.matches(stored.context()))?;
-            let mut digest = own.clone();
-            digest.set_context(stored.context().to_vec());
-            return Some(digest);
-        }
-
-        let Some(mut digest) = self.matching(stored, own) else { return own.ruling_out(stored) };
-        digest.set_context(own.context().to_vec());
-
-        // The claim may start a generation, whose retries may have yet other escapes.
-        if own.normalized().is_some() {
-            digest.set_normalized(self.digest_like(stored, Escapes::Normalized).fingerprint.digest);
-        }
-        digest.set_details(own.details().unwrap_or_default().to_vec()).ok()?;
-        Some(digest)
-    }
-
-    /// Recomputes the digest if `stored` may have other rules, another version or another spelling
-    /// of the target than `own`. Returns it only if it then matches `stored`.
-    fn matching(&self, stored: &RequestDigest, own: &RequestDigest) -> Option<RequestDigest> {
         // The replay would be addressed to the first attempt.
         let has_envelope = Protocol::of_fingerprint(&stored.fingerprint).has_envelope();
         if has_envelope && !self.protocol.has_envelope() {
@@ -80,6 +59,11 @@ impl ClaimInput {
         let mut digest = digests.find(|digest| digest.fingerprint == usual)?;
         digest.fingerprint = stored.fingerprint;
         Some(digest)
+    }
+
+    /// This request's second digest, under the rules and the version of `other`.
+    pub(super) fn normalized_like(&self, other: &RequestDigest) -> [u8; 32] {
+        self.digest_like(other, Escapes::Normalized).fingerprint.digest
     }
 
     /// This request's digest under the rules and the version of `other`.

@@ -10,7 +10,6 @@ use super::escapes;
 use super::{ClaimContent, ClaimInput, HttpRequest, normalized_fingerprint};
 use crate::net::body::decompress::Content;
 use crate::net::surrogates;
-use crate::problem::{Code, Problem};
 use crate::protocols::Protocol;
 
 impl ClaimContent {
@@ -43,15 +42,10 @@ impl ClaimInput {
         self.content.with_named_surrogates(self.protocol).is_some()
     }
 
-    /// The `key-reused` error, unless `stored` is known to have a digest with named surrogates.
-    pub(super) fn unproven_by_bytes(&self, stored: &RequestDigest) -> Option<Problem> {
+    /// Whether the request has one, and `stored` may lack the digest with named surrogates.
+    pub(super) fn has_incomparable_surrogate(&self, stored: &RequestDigest) -> bool {
         let is_compared = normalized_fingerprint(stored) != stored.fingerprint
             && !self.content.has_escaped_query();
-        if is_compared || !self.has_unpaired_surrogate() {
-            return None;
-        }
-        let detail = "this key was already used, and the unpaired surrogate in this request \
-                      prevents a comparison; if this is a retry, it may have been executed";
-        Some(Problem::new(Code::KeyReused, detail).may_have_executed())
+        !is_compared && self.has_unpaired_surrogate()
     }
 }

@@ -7,20 +7,23 @@ use crate::telemetry::log_limit::LogLimit;
 /// How many differences an error lists.
 const LISTED_MAX: usize = 8;
 
-impl Context {
-    /// The `key-reused` error, unless this context [matches](Self::matches) the stored one. The
-    /// request may be a retry, so it may have been executed. `route` names it in the log.
-    pub(crate) fn refusal(
-        &self,
-        stored: &[u8],
-        route: impl FnOnce() -> Option<String>,
-    ) -> Option<Problem> {
-        static LOG: LogLimit = LogLimit::new();
+/// The entries in which a request's context differs from a stored one. There is at least one.
+pub(crate) struct Differences {
+    pub(super) context: Context,
+    pub(super) labels: Vec<Label>,
+}
 
-        let differences = self.differences(stored);
+impl Differences {
+    /// The `key-reused` error. The request may be a retry, so it may have been executed. `route`
+    /// names it in the log.
+    pub(crate) fn report(self, route: impl FnOnce() -> Option<String>) -> Problem {
+        static LOG: LogLimit = LogLimit::new();
+        let Self { context, labels } = self;
+
         // An entry that has a name explains the most.
-        let first = differences.iter().min_by_key(|label| self.setting_name(label).is_none())?;
-        let (difference, remedy) = self.explain(first);
+        let named = labels.iter().find(|label| context.setting_name(label).is_some());
+        let first = named.unwrap_or(&labels[0]);
+        let (difference, remedy) = context.explain(first);
         if LOG.allows() {
             tracing::warn!(
                 operation = route(),
@@ -38,11 +41,13 @@ impl Context {
             Part::Subject | Part::Credential | Part::SessionCookie | Part::ListedCookie
         );
         let cause = if is_credential { OTHER_CREDENTIAL } else { OTHER_CONTEXT };
-        let names = differences.iter().filter_map(|label| self.setting_name(label));
+        let names = labels.iter().filter_map(|label| context.setting_name(label));
         let problem = Problem::new(Code::KeyReused, detail).caused_by(cause).may_have_executed();
-        Some(problem.member("context", Vec::from_iter(names.take(LISTED_MAX))))
+        problem.member("context", Vec::from_iter(names.take(LISTED_MAX)))
     }
+}
 
+impl Context {
     /// The entry as a policy names it, if its name is known.
     fn setting_name(&self, label @ (part, stored_name): &Label) -> Option<String> {
         let in_table = || str::from_utf8(stored_name).ok().filter(|it| !it.starts_with('\0'));
