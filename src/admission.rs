@@ -8,7 +8,7 @@
 //! | Connections | A listener has its maximum | Waits | `net::listener` |
 //! | The processor, for TLS | A handshake finds no turn | Closed | `net::listener` |
 //! | Memory for HTTP/2 heads | Too many are unfinished | Closed | `net::listener` |
-//! | The tenant's rate | It exceeds `rate_limit` | 429 | `service::rate_limit` |
+//! | The tenant's rate | It exceeds `rate_limit` | 429 | `claim::rate_limit` |
 //! | The process's memory | It is measured near its limit | 503 | `headroom` |
 //! | Body memory | A holder has its share of `memory.bodies`, or uploads theirs | 503 | `budget` |
 //! | Execution slots | A holder has its share | 503 | `slots` |

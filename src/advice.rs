@@ -3,7 +3,7 @@
 //! | Step | Where |
 //! |---|---|
 //! | An entry point shows an [`Advisor`] what has happened | `advisor`; for workers, `jobs` |
-//! | The process counts every write by route | `service::site`, `counts`, `routes` |
+//! | The process counts every write by route | `request::site`, `counts`, `routes` |
 //! | It also counts each [`Symptom`], and shares all counts in its statistics | `ledger`, `sharing` |
 //! | A reader asks which of a route's counts need attention | `findings` |
 //! | It looks each symptom up under the active policy, and gets an [`Entry`] | `catalogue` |
@@ -49,7 +49,7 @@ pub(crate) use self::findings::Finding;
 pub(crate) use self::jobs::JobCounter;
 pub(crate) use self::symptom::Symptom;
 use crate::config::{OperationSettings, Policy};
-use crate::service::site::Site;
+use crate::request::site::Site;
 
 /// One piece of advice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

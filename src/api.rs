@@ -13,17 +13,17 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use claims::lease_stats::LeaseStats;
 
 use crate::admission::BodyMemory;
+use crate::audit::Imports;
 use crate::auth::admin::Admins;
 use crate::auth::tenant::Tenants;
+use crate::claim::rate_limit::RateLimits;
 use crate::config::RuntimeSettings;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::problem::{Code, Problem};
-use crate::service::audit::Imports;
-use crate::service::backend::Store;
-use crate::service::naming::ClusterPolicy;
-use crate::service::next::Forecast;
-use crate::service::rate_limit::RateLimits;
-use crate::service::traffic::Traffic;
+use crate::recovery::next::Forecast;
+use crate::schemes::ClusterPolicy;
+use crate::stats::traffic::Traffic;
+use crate::store::Store;
 use crate::terms::{self, TermsPage};
 
 mod admin;

@@ -18,8 +18,8 @@ use tracing::Level;
 use self::log_args::LogArgs;
 use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy, Process};
 use crate::net::tls::PeerIdentity;
+use crate::policy::document;
 use crate::server::{ServerError, systemd};
-use crate::service::policy::document;
 use crate::telemetry::{TelemetryError, build, logs};
 
 #[macro_use]

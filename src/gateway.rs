@@ -63,16 +63,16 @@ pub(crate) use upstream::Upstreams;
 use crate::admission::{BodyMemory, ExecutionSlots, Rivals};
 use crate::advice::Advisor;
 use crate::auth::tenant::{AuthUpstream, Tenants};
+use crate::claim::rate_limit::RateLimits;
 use crate::config::{GatewaySettings, RouteMatch};
 use crate::net::listener::{Client, HeaderProbe};
+use crate::policy::retry::Handled;
 use crate::problem::{Audience, Problem};
-use crate::service::backend::Store;
-use crate::service::latency::{LatencyLimit, LatencyTrackers};
-use crate::service::naming::ClusterPolicy;
-use crate::service::next::Forecast;
-use crate::service::policy::retry::Handled;
-use crate::service::rate_limit::RateLimits;
-use crate::service::traffic::Traffic;
+use crate::recovery::next::Forecast;
+use crate::schemes::ClusterPolicy;
+use crate::stats::latency::{LatencyLimit, LatencyTrackers};
+use crate::stats::traffic::Traffic;
+use crate::store::Store;
 use crate::terms::TermsPage;
 
 /// Warns when execution latency approaches `max_execution`, beyond which outcomes become unknown.

@@ -22,9 +22,9 @@ use crate::net::raw_json;
 use crate::problem::{NO_CREDENTIAL, Problem};
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::{Message, Protocol};
-use crate::service::claim_input::ClaimInput;
-use crate::service::naming::ClusterPolicy;
-use crate::service::site::Site;
+use crate::request::input::ClaimInput;
+use crate::request::site::Site;
+use crate::schemes::ClusterPolicy;
 
 /// The media types whose clients act on each part as it arrives.
 const STREAMS: [&str; 4] =

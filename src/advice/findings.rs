@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 use super::counts::Counts;
 use crate::config::{Mode, OperationSettings};
 use crate::problem::Code;
-use crate::service::site::Site;
+use crate::request::site::Site;
 
 /// Declines and validation errors. They are outcomes, which a retry is meant to get again.
 const ORDINARY_ERRORS: [u16; 9] = [400, 402, 403, 409, 410, 412, 413, 415, 422];

@@ -6,8 +6,8 @@ use super::routes::Counter;
 use super::{Entry, Subject, Symptom, ledger};
 use crate::config::{KeyScope, OperationSettings, RouteMatch};
 use crate::problem::Code;
-use crate::service::naming::ClusterPolicy;
-use crate::service::site::SiteRef;
+use crate::request::site::SiteRef;
+use crate::schemes::ClusterPolicy;
 
 /// Counts the claims of one operation.
 pub(crate) struct JobCounter {

@@ -15,8 +15,8 @@ use super::counts::Counts;
 use super::sharing::{self, RouteCounts, Routes};
 use super::{Entry, Finding, Subject, Symptom, catalogue, findings, routes};
 use crate::config::{OperationSettings, SettingsDigest};
-use crate::service::naming::ClusterPolicy;
-use crate::service::site::Site;
+use crate::request::site::Site;
+use crate::schemes::ClusterPolicy;
 use crate::telemetry::log_limit::LogLimit;
 use crate::telemetry::logs::POLICY_ADVICE;
 

@@ -17,7 +17,7 @@ use super::counts::Counts;
 use super::findings;
 use super::sharing::Routes;
 use crate::config::SettingsDigest;
-use crate::service::site::{Site, SiteRef};
+use crate::request::site::{Site, SiteRef};
 
 /// The limit of unlisted routes, which strangers can invent. The policy limits the listed ones.
 pub(super) const ROWS_MAX: usize = 256;

@@ -8,7 +8,7 @@ use cluster::stats::Values;
 use super::counts::Counts;
 use super::findings;
 use crate::config::SettingsDigest;
-use crate::service::site::Site;
+use crate::request::site::Site;
 
 /// The reports of all processes share 4 MiB, and one that does not fit is dropped as a whole.
 pub(super) const REPORT_BYTES_MAX: usize = 24 << 10;

@@ -7,7 +7,7 @@ use protocol::{Millis, Timestamp};
 
 use super::ledger::{Ledger, ROUTES_PER_KIND};
 use super::*;
-use crate::service::naming::ClusterPolicy;
+use crate::schemes::ClusterPolicy;
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 const LOCKED: Symptom = Symptom::StoredRefusal { status: 409 };

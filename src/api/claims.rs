@@ -22,10 +22,10 @@ use crate::auth::tenant::{Identity, Use};
 use crate::config::Mode;
 use crate::net::body::buffer;
 use crate::net::listener::Client;
+use crate::policy::retry::{self, BufferedRequest};
 use crate::problem::Problem;
-use crate::service::details::Origin;
-use crate::service::naming::{self, Caller, Located, Search, Subject};
-use crate::service::policy::retry::{self, BufferedRequest};
+use crate::request::details::Origin;
+use crate::request::naming::{self, Caller, Located, Search, Subject};
 
 mod batch;
 pub(super) mod body;

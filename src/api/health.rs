@@ -9,8 +9,8 @@ use http::{StatusCode, Uri};
 use serde_json::json;
 
 use super::{Api, json};
-use crate::service::backend::Store;
-use crate::service::naming::ClusterPolicy;
+use crate::schemes::ClusterPolicy;
+use crate::store::Store;
 
 /// The unauthenticated liveness endpoint.
 pub(crate) const PATH: &str = "/healthz";

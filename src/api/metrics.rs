@@ -16,7 +16,7 @@ use metrics_exporter_prometheus::formatting::{
 use super::Api;
 use crate::admission::usage::{self, Holding};
 use crate::net::tls::expiry;
-use crate::service::request_log;
+use crate::stats::request_log;
 use crate::telemetry::metrics::process::{
     CERTIFICATE_EXPIRY, CERTIFICATE_REFUSED, HELD_BY_ROUTE, HELD_BY_TENANT, RESOURCE_LIMIT,
     RESOURCE_USED,

@@ -7,8 +7,8 @@ use super::CliError;
 use super::admin_api::ApiArgs;
 use super::cells::{cell, csv_field, labelled};
 use crate::api::responses::AuditEntry;
+use crate::audit::{Entry, check_reason};
 use crate::cli::response::{Page, decode};
-use crate::service::audit::{Entry, check_reason};
 
 const PAGE_MAX: usize = 1000;
 

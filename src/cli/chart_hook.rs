@@ -28,8 +28,8 @@ use self::release::{Pod, Release};
 use self::rollout::Rollout;
 use super::{CliError, by_secret, folder, print_warnings, read_policy};
 use crate::config::Process;
-use crate::service::backend::{Store, latest_metadata};
-use crate::service::encryption::Encryption;
+use crate::store::encryption::Encryption;
+use crate::store::{Store, latest_metadata};
 
 /// The author of policies and audit entries.
 const AUTHOR: &str = "Helm chart";

@@ -14,8 +14,8 @@ use crate::config::{
     ClusterSettings, ConfigError, Diagnostic, Kind, Policy, Process, Rotation, Severity,
 };
 use crate::openapi::{self, Api};
-use crate::service::encryption::NO_REQUEST_KEY;
-use crate::service::policy;
+use crate::policy;
+use crate::store::encryption::NO_REQUEST_KEY;
 use crate::telemetry::text::printable;
 
 #[derive(Debug, Args)]

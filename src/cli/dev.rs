@@ -36,14 +36,14 @@ use crate::config::process::{KEYED_BODY, REQUEST_BODY};
 use crate::config::{FINISH_WITHIN, GatewaySettings, Policy, RuntimeSettings, parse_upstream};
 use crate::net::shutdown::{self, Stop};
 use crate::net::tls::ClientTls;
+use crate::policy::{self, ApplyError, PolicyUpdate};
 use crate::server::lifecycle::{handle_signals, ignore_sighup, run_until_stopped};
 use crate::server::memory::MemoryPlan;
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
     HostedGateway, HostedNode, NodePlan, ProcessContext, http_runtime, start_nodes, stop_nodes,
 };
-use crate::service::backend::{Store, latest_metadata};
-use crate::service::policy::{self, ApplyError, PolicyUpdate};
+use crate::store::{Store, latest_metadata};
 use crate::telemetry::{self, LogFormat};
 
 /// The cluster name recorded in the data directories.

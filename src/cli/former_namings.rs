@@ -3,7 +3,7 @@
 use protocol::Timestamp;
 
 use crate::api::record_view::time;
-use crate::service::policy::{DrainingNaming, NamingProgress};
+use crate::policy::{DrainingNaming, NamingProgress};
 use crate::telemetry::text::printable;
 
 /// One line per former naming; empty if there is none.

@@ -14,13 +14,13 @@ use super::{CliError, LogArgs, folder, peer_tls, print_warnings};
 use crate::auth::published;
 use crate::config::{GatewaySettings, Process, RuntimeSettings};
 use crate::net::shutdown;
+use crate::policy::LastPolicy;
 use crate::server::lifecycle::{handle_signals, ignore_sighup, restart, run_gateway};
 use crate::server::memory::MemoryPlan;
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{BoundPort, HostedGateway, ProcessContext, http_runtime, serve_api};
 use crate::server::systemd::Startup;
-use crate::service::encryption::Encryption;
-use crate::service::policy::LastPolicy;
+use crate::store::encryption::Encryption;
 use crate::telemetry::{self, LogFormat};
 
 #[derive(Debug, Args)]

@@ -20,10 +20,10 @@ use crate::api::requests::{AbandonBody, PolicyBody};
 use crate::api::responses::{ApplyPolicyResponse, WarningView};
 use crate::cli::response::decode;
 use crate::config::{ConfigError, Diagnostic, Policy, Process};
-use crate::service::backend::Store;
-use crate::service::encryption::Encryption;
-use crate::service::policy::lockout::LAST_ADMIN;
-use crate::service::policy::{self, ApplyError, PolicyUpdate, Purpose};
+use crate::policy::lockout::LAST_ADMIN;
+use crate::policy::{self, ApplyError, PolicyUpdate, Purpose};
+use crate::store::Store;
+use crate::store::encryption::Encryption;
 use crate::telemetry::text::printable;
 
 /// The policy endpoint.

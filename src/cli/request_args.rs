@@ -17,8 +17,8 @@ use protocol::policy::ResponseSource;
 use super::{CliError, print_warnings, read_text};
 use crate::config::{ConfigError, Policy};
 use crate::gateway::dry_run::BODY_BYTES_MAX;
-use crate::service::naming::ClusterPolicy;
-use crate::service::policy::refuse_empty;
+use crate::policy::refuse_empty;
+use crate::schemes::ClusterPolicy;
 
 #[derive(Debug, Args)]
 pub(super) struct RequestArgs {

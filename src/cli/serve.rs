@@ -43,7 +43,7 @@ use crate::server::runtime::{
 };
 use crate::server::systemd::{self, Startup};
 use crate::server::{ServerError, ephemeral};
-use crate::service::encryption::Encryption;
+use crate::store::encryption::Encryption;
 use crate::telemetry::{self, LogFormat};
 
 /// The delay before warning about a missing policy. A new cluster needs a moment to commit one.

@@ -19,7 +19,7 @@ use crate::config::{OperationSettings, Route, RouteMatch};
 use crate::net::body::buffer;
 use crate::net::listener::{Client, validate};
 use crate::problem::Problem;
-use crate::service::{journal, quarantine};
+use crate::recovery::{journal, quarantine};
 
 /// Unprotected requests do not wait longer than this for an issuer's keys.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(250);

@@ -11,7 +11,7 @@ use http_body_util::{BodyExt, Limited};
 use super::upstream::{Reply, SendError, Upstream, Upstreams};
 use crate::auth::tenant::AuthUpstream;
 use crate::net::header_case::HeaderCase;
-use crate::service::naming::ClusterPolicy;
+use crate::schemes::ClusterPolicy;
 
 pub(super) struct ApiReplicas {
     pub(super) policy: Arc<ClusterPolicy>,

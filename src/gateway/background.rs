@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::Gateway;
 use crate::net::shutdown::Stop;
-use crate::service::journal::{self, ResumingOperation};
+use crate::recovery::journal::{self, ResumingOperation};
 
 /// The gateway of the latest policy, and that policy's version.
 pub(crate) type Active = Option<(Gateway, u64)>;

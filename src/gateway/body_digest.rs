@@ -11,7 +11,7 @@ use protocol::{Command, Outcome, RecordName};
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
 
-use crate::service::backend::Store;
+use crate::store::Store;
 
 /// How long to retry: enough for a brief outage. Giving up loses only the summary.
 const TIMEOUT: Duration = Duration::from_secs(30);

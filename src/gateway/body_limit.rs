@@ -9,7 +9,7 @@ use super::Gateway;
 use crate::admission::{MEDIUM_BODY_BYTES, SMALL_BODY_BYTES};
 use crate::config::OperationSettings;
 use crate::problem::{Code, Problem};
-use crate::service::naming::key::brings_key;
+use crate::request::naming::key::brings_key;
 
 /// From this feature version on, every gateway looks for the former record of an oversized request.
 const OVERSIZED_RETRIES: u16 = SAFER_MISSES;

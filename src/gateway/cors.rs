@@ -16,9 +16,9 @@ use protocol::policy::STORED_HEADERS;
 use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer};
 
 use super::headers;
+use crate::claim::replay::{EXPIRES, REPLAYED, STALE};
 use crate::config::{Cors, OperationSettings, Policy, is_stored_by_prefix};
 use crate::problem::{PROBLEM, SHOULD_RETRY, TRANSIENT_ERROR};
-use crate::service::replay::{EXPIRES, REPLAYED, STALE};
 
 /// How long browsers may cache a preflight. Removing an origin still takes effect immediately on
 /// actual responses.

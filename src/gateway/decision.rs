@@ -23,10 +23,10 @@ use crate::config::{JournalDeclaration, OperationSettings, RouteMatch};
 use crate::net::listener::validate;
 use crate::problem::Problem;
 use crate::protocols::{Extent, Message, Role};
-use crate::service::field_key::UnreadKey;
-use crate::service::naming::ClusterPolicy;
-use crate::service::naming::key::header_key;
-use crate::service::traffic::OperationTraffic;
+use crate::request::field_key::UnreadKey;
+use crate::request::naming::key::header_key;
+use crate::schemes::ClusterPolicy;
+use crate::stats::traffic::OperationTraffic;
 
 /// The head of a request, and its operation.
 #[derive(Clone, Copy)]

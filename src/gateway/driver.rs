@@ -40,15 +40,15 @@ use super::store_policy::StorePolicy;
 use super::upstream::{Connection, Upstream};
 use super::waiting::{self, Reply};
 use crate::admission::{InFlight, Reservation, Turn};
+use crate::claim::blocked_key;
+use crate::claim::review::{self, Decided, ReviewError, Reviewed, review};
 use crate::config::ResponseTiming;
 use crate::net::offload;
 use crate::problem::{Code, Problem, ServeAgain};
-use crate::service::backend::Store;
-use crate::service::blocked_key;
-use crate::service::claim_input::{ClaimInput, Mismatch};
-use crate::service::journal;
-use crate::service::naming::ClusterPolicy;
-use crate::service::review::{self, Decided, ReviewError, Reviewed, review};
+use crate::recovery::journal;
+use crate::request::input::{ClaimInput, Mismatch};
+use crate::schemes::ClusterPolicy;
+use crate::store::Store;
 
 /// Timeout for reading a record's expiry after a takeover: two global round trips. On timeout the
 /// response only lacks the expiry header.

@@ -14,8 +14,9 @@ use crate::config::RouteMatch;
 use crate::net::body::decompress::Content;
 use crate::problem::Problem;
 use crate::protocols::Extent;
-use crate::service::claim_input::HttpRequest;
-use crate::service::naming::{Caller, ClusterPolicy, NamedRecord};
+use crate::request::input::HttpRequest;
+use crate::request::naming::{Caller, NamedRecord};
+use crate::schemes::ClusterPolicy;
 
 /// The largest body that a gateway can be configured to accept.
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;

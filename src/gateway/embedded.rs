@@ -40,15 +40,15 @@ use crate::net::json_rpc::Call;
 use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::protocols::{Extent, Protocol, RequestShape};
-use crate::service::backend::Store;
-use crate::service::claim_input::HttpRequest;
-use crate::service::journal::{self, ResumingOperation};
-use crate::service::naming::{
-    Caller, ClusterPolicy, FormerHeader, FormerInput, Framework, Located, former_header,
-    former_input,
+use crate::recovery::journal::{self, ResumingOperation};
+use crate::request::input::HttpRequest;
+use crate::request::naming::{
+    Caller, FormerHeader, FormerInput, Framework, Located, former_header, former_input,
 };
-use crate::service::redirect::RedirectSource;
-use crate::service::traffic::{OperationTraffic, Traffic};
+use crate::request::redirect::RedirectSource;
+use crate::schemes::ClusterPolicy;
+use crate::stats::traffic::{OperationTraffic, Traffic};
+use crate::store::Store;
 
 /// The request body limit, equal to the gateway's default.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -268,7 +268,7 @@ pub(crate) fn replay(
     now: Timestamp,
     traffic: &Traffic,
 ) -> Response {
-    let replay = crate::service::replay::without_looks(operation.replay, replay);
+    let replay = crate::claim::replay::without_looks(operation.replay, replay);
     let options = response_options(operation, traffic);
     let response = render(ClientResponse::Replay(Box::new(replay)), None, &options, now);
     traffic.count_if_failed(&operation.name, &response);

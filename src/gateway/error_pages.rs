@@ -16,7 +16,7 @@ use protocol::response::{StoredBody, StoredResponse};
 use super::metrics;
 use super::store_policy::summary;
 use crate::protocols::effect::router;
-use crate::service::backend::Store;
+use crate::store::Store;
 
 /// A body up to this size stays, because it takes about as much as the rest of its record. That
 /// covers a handler's short refusal, and the stock pages of routers.

@@ -16,7 +16,7 @@ use ring::digest::{Context, SHA256};
 use sha2::{Digest, Sha256};
 
 use crate::problem::Problem;
-use crate::service::backend::Store;
+use crate::store::Store;
 
 /// Carries the proof to the upstream.
 pub(crate) const GRANT: HeaderName = HeaderName::from_static("idempotency-grant");

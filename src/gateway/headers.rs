@@ -18,13 +18,13 @@ use protocol::journal::is_marker;
 
 use super::grant_proof::GRANT;
 use crate::auth::tenant::Tenants;
+use crate::claim::replay::{EXPIRES, REPLAYED, STALE};
 use crate::config::{AuthSettings, Policy};
 use crate::net::header_case::HeaderCase;
 use crate::problem::PROBLEM;
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::effect::journal::JOURNAL;
-pub(crate) use crate::service::naming::ForwardedKey;
-use crate::service::replay::{EXPIRES, REPLAYED, STALE};
+pub(crate) use crate::request::naming::ForwardedKey;
 
 /// The grant's fencing token. An upstream that tracks the highest can reject stale attempts.
 pub(crate) const FENCE: HeaderName = HeaderName::from_static("idempotency-fence");

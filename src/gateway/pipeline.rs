@@ -3,7 +3,7 @@
 //! | Stage | Where |
 //! |---|---|
 //! | 1. Parse and validate HTTP | `net::listener` |
-//! | 2. Select the active policy; apply CORS | `service::policy`, `cors` |
+//! | 2. Select the active policy; apply CORS | `policy`, `cors` |
 //! | 3. Match the route: protect, observe or pass through | `prepare`, then `shadow` or `passthrough` |
 //! | 4. Authenticate and rate limit | `prepare`, with `admission` |
 //! | 5. Parse the idempotency key | `prepare` |
@@ -46,18 +46,18 @@ use super::{Gateway, cors, live_stream, loops, passthrough, prefix, request, sha
 use crate::admission::{BodyMemory, Holder, InFlight};
 use crate::advice::declared_length;
 use crate::auth::tenant::Identity;
+use crate::claim::PreparedClaim;
 use crate::config::{OperationSettings, RouteMatch};
 use crate::net::header_case::HeaderCase;
 use crate::net::listener::Client;
+use crate::policy::retry::{self, BufferedRequest, Handled};
 use crate::problem::{Code, Problem};
 use crate::protocols::{Message, Recipient, RequestShape, grpc};
-use crate::service::claim::PreparedClaim;
-use crate::service::details::Origin;
-use crate::service::naming::key::brings_key;
-use crate::service::policy::retry::{self, BufferedRequest, Handled};
-use crate::service::redirect::RedirectSource;
-use crate::service::request_log;
-use crate::service::traffic::Traffic;
+use crate::request::details::Origin;
+use crate::request::naming::key::brings_key;
+use crate::request::redirect::RedirectSource;
+use crate::stats::request_log;
+use crate::stats::traffic::Traffic;
 use crate::telemetry::request_id::RequestId;
 use crate::telemetry::trace;
 

@@ -23,18 +23,19 @@ use protocol::{RecordName, RequestDigest, Scope};
 
 use super::decision::{BodyFacts, Decision, EntryPoint, Facts, Pass, Routed, decide};
 use crate::auth::tenant::Identity;
+use crate::claim::{ClaimBuilder, PreparedClaim};
 use crate::config::{self, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Problem, ServeAgain};
 use crate::protocols::Extent;
-use crate::service::backend::Store;
-use crate::service::claim::{ClaimBuilder, PreparedClaim};
-use crate::service::claim_input::HttpRequest;
-use crate::service::context::Collector;
-use crate::service::details::Origin;
-use crate::service::journal::Proof;
-use crate::service::naming::{Caller, ClusterPolicy, ForwardedKey, Located, Search, Subject};
-use crate::service::request_log;
+use crate::recovery::journal::Proof;
+use crate::request::context::Collector;
+use crate::request::details::Origin;
+use crate::request::input::HttpRequest;
+use crate::request::naming::{Caller, ForwardedKey, Located, Search, Subject};
+use crate::schemes::ClusterPolicy;
+use crate::stats::request_log;
+use crate::store::Store;
 
 /// A request on the way to its claim.
 pub(super) struct Request<'a, S> {

@@ -24,8 +24,8 @@ use crate::net::offload;
 use crate::net::rpc::{RpcProtocol, protobuf};
 use crate::problem::{Code, Problem};
 use crate::protocols::{Extent, grpc, leading_operations};
-use crate::service::claim_input::HttpRequest;
-use crate::service::naming::{
+use crate::request::input::HttpRequest;
+use crate::request::naming::{
     Caller, FormerHeader, FormerInput, former_header, former_input, has_former_key,
 };
 

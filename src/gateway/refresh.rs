@@ -24,11 +24,11 @@ use super::exchange::{self, ClientPresence};
 use super::headers::{ForwardedKey, KEY};
 use super::store_policy::StorePolicy;
 use super::upstream::Upstream;
+use crate::claim::replay;
 use crate::config::ReplayMode;
 use crate::net::header_case::HeaderCase;
 use crate::net::listener::validate::same_authority;
-use crate::service::backend::Store;
-use crate::service::replay;
+use crate::store::Store;
 
 /// Timeout for fetching the resource, similar to that of a claim.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use super::headers::{IGNORED, KEY, STATUS, connection_options};
 use crate::config::OperationSettings;
 use crate::problem::Problem;
-use crate::service::naming::key::{brings_key, sent_key};
+use crate::request::naming::key::{brings_key, sent_key};
 
 /// Headers that `Connection` must not list. Stripping them would make the forwarded request differ
 /// from the one that was authenticated and fingerprinted.

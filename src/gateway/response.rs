@@ -17,12 +17,12 @@ use protocol::{Millis, Outcome, Timestamp};
 use super::exchange::{UpstreamBody, UpstreamResponse};
 use super::headers::response_headers;
 use super::metrics;
+use crate::claim::replay::{EXPIRES, REPLAYED, ReplayResponse, STALE};
 use crate::config::{Redelivery, ReplayMode};
 use crate::problem::{Code, Executed, PROBLEM, Problem, Style, read_problem_header};
 use crate::protocols::effect::OUTCOME;
-use crate::service::redirect;
-use crate::service::replay::{EXPIRES, REPLAYED, ReplayResponse, STALE};
-use crate::service::traffic::OperationTraffic;
+use crate::request::redirect;
+use crate::stats::traffic::OperationTraffic;
 
 /// `Retry-After` while an outcome is pending.
 const PENDING_RETRY: Millis = Millis::from_secs(1);

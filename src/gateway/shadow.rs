@@ -36,6 +36,8 @@ use super::store_policy::StorePolicy;
 use crate::admission::BodyMemory;
 use crate::advice::{Advisor, declared_length};
 use crate::auth::tenant::Identity;
+use crate::claim::PreparedClaim;
+use crate::claim::submit;
 use crate::config::{ReplayMode, RouteMatch};
 use crate::net::body::decompress::TooLarge;
 use crate::net::listener::validate;
@@ -43,13 +45,11 @@ use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::protocols::Extent;
 use crate::protocols::grpc::{self, RequestStream};
-use crate::service::backend::Store;
-use crate::service::claim::PreparedClaim;
-use crate::service::claim_input::HttpRequest;
-use crate::service::details::Origin;
-use crate::service::naming::{Caller, Located, NamedRecord, Subject};
-use crate::service::redirect::follower;
-use crate::service::submit;
+use crate::request::details::Origin;
+use crate::request::input::HttpRequest;
+use crate::request::naming::{Caller, Located, NamedRecord, Subject};
+use crate::request::redirect::follower;
+use crate::store::Store;
 
 /// Maximum concurrent observations.
 const OBSERVED_MAX: usize = crate::admission::EXECUTIONS_MIN;

@@ -22,9 +22,9 @@ use crate::config::{OperationSettings, is_stored_header};
 use crate::net::rpc::RpcProtocol;
 use crate::protocols::RequestShape;
 use crate::protocols::effect::{EffectRules, ResponseParts, router};
-use crate::service::journal::wire;
-use crate::service::latency::LatencyTracker;
-use crate::service::redirect::{Destination, RedirectSource};
+use crate::recovery::journal::wire;
+use crate::request::redirect::{Destination, RedirectSource};
+use crate::stats::latency::LatencyTracker;
 
 /// How long to buffer a storable body after its head arrives. A slower body is treated as a stream
 /// and forwarded as it arrives.

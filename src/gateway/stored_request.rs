@@ -20,7 +20,7 @@ use crate::config::{CallerKind, RouteMatch, STORED_BODY_MAX};
 use crate::net::header_case::HeaderCase;
 use crate::net::listener::Client;
 use crate::problem::{Code, Problem};
-use crate::service::encryption::{put_field, take_field};
+use crate::store::encryption::{put_field, take_field};
 
 /// The first byte of the encoding. Length-prefixed fields follow it.
 const FORMAT: u8 = 1;

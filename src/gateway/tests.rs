@@ -46,7 +46,7 @@ mod tls;
 use std::path::Path;
 
 use crate::config::{OperationSettings, Policy};
-use crate::service::naming::ClusterPolicy;
+use crate::schemes::ClusterPolicy;
 
 /// The API key of the tenant `acme`, and its SHA-256.
 const API_KEY: &str = "acme-key";

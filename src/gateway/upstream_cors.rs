@@ -19,11 +19,11 @@ use tokio::time::timeout;
 use super::Gateway;
 use super::cors::MARKERS;
 use super::headers::{STATUS, append, elements};
+use crate::claim::replay::{EXPIRES, REPLAYED};
 use crate::net::header_case::HeaderCase;
 use crate::net::listener::Client;
+use crate::policy::retry::Handled;
 use crate::problem::PROBLEM;
-use crate::service::policy::retry::Handled;
-use crate::service::replay::{EXPIRES, REPLAYED};
 
 /// After this, the response is sent without CORS headers.
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(2);

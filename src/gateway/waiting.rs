@@ -23,10 +23,11 @@ use super::driver::Job;
 use super::pipeline::{Context, Ending};
 use super::{Gateway, metrics};
 use crate::auth::tenant::Identity;
+use crate::policy::retry::{BufferedRequest, Handled};
 use crate::problem::{Code, Problem};
-use crate::service::backend::Store;
-use crate::service::policy::retry::{BufferedRequest, Handled};
-use crate::service::{latency, quarantine};
+use crate::recovery::quarantine;
+use crate::stats::latency;
+use crate::store::Store;
 
 /// Bounds on the interval between reads of a record, which is a quarter of the time waited so far.
 const POLL_MIN: Duration = Duration::from_millis(20);

@@ -76,7 +76,7 @@ mod tests {
 
     use super::*;
     use crate::config::Policy;
-    use crate::service::claim_input::HttpRequest;
+    use crate::request::input::HttpRequest;
 
     #[test]
     fn namings_with_different_fields_share_one_document() {

@@ -12,7 +12,7 @@ use crate::api::health::not_ready;
 use crate::gateway;
 use crate::net::listener::Routes;
 use crate::problem::Problem;
-use crate::service::backend::Store;
+use crate::store::Store;
 
 /// Holds the cause for which the process serves no clients, as a phrase that follows "because". The
 /// default is open for good, and costs a request nothing.

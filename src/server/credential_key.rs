@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::net::shutdown::Stop;
-use crate::service::backend::Store;
-use crate::service::naming::ClusterPolicy;
+use crate::schemes::ClusterPolicy;
+use crate::store::Store;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

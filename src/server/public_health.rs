@@ -10,7 +10,7 @@ use super::client_gate::ClientGate;
 use super::runtime::LoadedPolicy;
 use crate::api::health::{ALIVE, PATH, fails_for_upstream, policy_fault};
 use crate::net::listener::Routes;
-use crate::service::backend::Store;
+use crate::store::Store;
 
 /// The upstream keeps its own `/healthz`.
 const PREFIX: &str = "/.well-known/oncegate";

@@ -21,18 +21,20 @@ use super::open_files::ConnectionLimits;
 use super::{ServerError, backup, credential_key, public_health, service_checks, systemd};
 use crate::admission::{ExecutionSlots, usage};
 use crate::advice::ledger::Ledger;
+use crate::audit;
 use crate::config::{GatewaySettings, RuntimeSettings};
 use crate::gateway::{self, Gateway, Upstreams};
 use crate::net::listener;
 use crate::net::listener::{GLOBAL_QUEUE_INTERVAL, PinnedThreads, Port, Routes};
 use crate::net::shutdown::{self, Stop, Stopper};
 use crate::net::tls::ServerFiles;
-use crate::service::backend::Store;
-use crate::service::encryption::Encryption;
-use crate::service::naming::ClusterPolicy;
-use crate::service::policy::{LastPolicy, ReloadableRouter, drain, watch_policy};
-use crate::service::request_log::{self, Listener};
-use crate::service::{audit, details, next, quarantine, reconciler};
+use crate::policy::{LastPolicy, ReloadableRouter, drain, watch_policy};
+use crate::recovery::{next, quarantine, reconciler};
+use crate::request::details;
+use crate::schemes::ClusterPolicy;
+use crate::stats::request_log::{self, Listener};
+use crate::store::Store;
+use crate::store::encryption::Encryption;
 use crate::{api, telemetry};
 
 /// The API's drain timeout. With leadership transfer, shutdown normally takes under ten seconds.
@@ -356,7 +358,7 @@ fn reloading_api(
     let ProcessContext { folder, metrics, memory, gateway_serves, .. } = context.clone();
     let memory = memory.bodies;
     memory.publish_queues(&client);
-    crate::service::stats::start(&client, &metrics, || Ledger::local().to_values());
+    crate::stats::start(&client, &metrics, || Ledger::local().to_values());
     let backend = context.backend(client.clone());
     let (loaded, policy) = watch::channel(None);
     tokio::spawn(credential_key::maintain(backend.clone(), policy.clone(), context.edge.clone()));

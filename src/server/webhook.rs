@@ -20,8 +20,8 @@ use tokio::time::sleep;
 use crate::api::record_view::time;
 use crate::config::process::webhook::WebhookSettings;
 use crate::net::outbound::Outbound;
-use crate::service::naming::ClusterPolicy;
-use crate::service::next::Forecast;
+use crate::recovery::next::Forecast;
+use crate::schemes::ClusterPolicy;
 use crate::telemetry::metrics::process::WEBHOOKS;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -31,7 +31,7 @@ use super::trace::Traces;
 pub(crate) const ACCESS: &str = "access";
 
 /// The modules whose events record what admins have done.
-const AUDIT_TARGETS: [&str; 2] = ["oncegate::api::admin", "oncegate::service::audit"];
+const AUDIT_TARGETS: [&str; 2] = ["oncegate::api::admin", "oncegate::audit"];
 
 /// How long a panic waits for its line to be written, because the process may abort next.
 const PANIC_TIMEOUT: Duration = Duration::from_millis(100);

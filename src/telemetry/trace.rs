@@ -1,5 +1,5 @@
 //! OpenTelemetry traces. Only the spans defined here are exported, and no log events, so this file
-//! and `service::request_log` list everything that a collector receives.
+//! and `stats::request_log` list everything that a collector receives.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -13,10 +13,10 @@ use crate::config::Rotation;
 use crate::problem::Code;
 use crate::protocols::REPLAYED;
 use crate::protocols::effect::OUTCOME;
-use crate::service::details::Details;
-use crate::service::naming::key::brings_key;
-use crate::service::site::SiteRef;
-use crate::service::traffic::TURNED_AWAY;
+use crate::request::details::Details;
+use crate::request::naming::key::brings_key;
+use crate::request::site::SiteRef;
+use crate::stats::traffic::TURNED_AWAY;
 
 impl Advisor {
     /// Whether requests with this method are counted. Reads are frequent, and need no key.

@@ -9,8 +9,8 @@ use crate::advice::ledger::Ledger;
 use crate::advice::routes::{PERIOD, ROWS_MAX, Table};
 use crate::advice::sharing::{self, REPORT_BYTES_MAX};
 use crate::problem::Code;
-use crate::service::naming::ClusterPolicy;
-use crate::service::site::SiteRef;
+use crate::request::site::SiteRef;
+use crate::schemes::ClusterPolicy;
 
 fn count(table: &mut Table, policy: &ClusterPolicy, path: &str, change: impl FnOnce(&mut Counts)) {
     let settings = policy.matching(&Method::POST, path).settings;

@@ -17,9 +17,9 @@ use crate::api::record_view::time;
 use crate::api::{Api, extract};
 use crate::config::{Mode, Role};
 use crate::problem::Problem;
-use crate::service::naming::ClusterPolicy;
-use crate::service::site::Site;
-use crate::service::stats::{PROCESS, process_id};
+use crate::request::site::Site;
+use crate::schemes::ClusterPolicy;
+use crate::stats::{PROCESS, process_id};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]

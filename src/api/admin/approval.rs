@@ -34,12 +34,12 @@ use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::outcome::rendered;
 use crate::api::record_view::{time, unnamed_operation};
 use crate::api::{Api, extract};
+use crate::audit::Entry;
 use crate::auth::admin::ProviderUser;
+use crate::claim::submit;
 use crate::config::Role;
 use crate::problem::{Code, Problem};
-use crate::service::audit::Entry;
-use crate::service::backend::Store;
-use crate::service::submit;
+use crate::store::Store;
 
 /// How long a request can be approved.
 const VALIDITY: Millis = Millis::from_secs(24 * 3600);

@@ -17,11 +17,11 @@ use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::outcome::rendered;
 use crate::api::record_view::time;
 use crate::api::{Api, extract};
+use crate::audit::Entry;
 use crate::auth::admin::Principal;
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::audit::Entry;
-use crate::service::backend::Store;
+use crate::store::Store;
 
 const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;

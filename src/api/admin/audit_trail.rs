@@ -11,9 +11,9 @@ use http::Method;
 use tokio::runtime::Handle;
 
 use super::{Call, Target, reason_of};
+use crate::audit::{Ending, Entry, OpenEntry};
 use crate::problem::{Code, Problem, Summary};
-use crate::service::audit::{Ending, Entry, OpenEntry};
-use crate::service::backend::Store;
+use crate::store::Store;
 
 /// A request extension that holds the request's entry, if it gets one.
 #[derive(Clone, Default)]

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::api::record_view::time;
-use crate::service::backend::Store;
+use crate::store::Store;
 
 /// The state of the continuous backup.
 #[derive(Serialize, Deserialize, ToSchema)]

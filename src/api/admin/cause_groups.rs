@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::records::Item;
-use crate::service::naming::ClusterPolicy;
-use crate::service::site::Site;
+use crate::request::site::Site;
+use crate::schemes::ClusterPolicy;
 
 /// Strangers can invent unlisted routes.
 const GROUPS_MAX: usize = 100;

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::api::record_view::time;
-use crate::service::stats::certificates::EXPIRES;
-use crate::service::stats::resources::by_process;
+use crate::stats::certificates::EXPIRES;
+use crate::stats::resources::by_process;
 
 /// A file of one process, with a certificate that expires soon or has expired.
 #[derive(Serialize, Deserialize, ToSchema)]

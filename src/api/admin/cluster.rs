@@ -29,9 +29,9 @@ use crate::api::Api;
 use crate::api::claims::outcome::rendered;
 use crate::api::extract;
 use crate::config::Role;
+use crate::policy::NamingProgress;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::Store;
-use crate::service::policy::NamingProgress;
+use crate::store::Store;
 
 /// How long a newly started node may take to announce that it can lead.
 const ELIGIBILITY_TIMEOUT: Duration = Duration::from_secs(2);

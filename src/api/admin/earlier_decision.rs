@@ -6,7 +6,7 @@ use protocol::decide::{RecordStatus, standing};
 use protocol::{Fence, Record, RecordName, Timestamp};
 
 use crate::api::record_view::time;
-use crate::service::backend::Store;
+use crate::store::Store;
 
 /// Describes the latest decision about `record`, if that was made after the fence `seen` was read.
 pub(super) fn describe(now: Timestamp, record: &Record, seen: Fence) -> Option<String> {

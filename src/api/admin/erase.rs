@@ -18,9 +18,9 @@ use super::{Call, reason_of};
 use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
+use crate::claim::submit;
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::submit;
 
 /// Commands in flight. They share one shard's mailbox with claims.
 const CONCURRENCY: usize = 256;

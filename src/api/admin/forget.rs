@@ -14,9 +14,9 @@ use super::resolve::{refused, rehearse};
 use super::{Call, RecordSelector, reason_of};
 use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
+use crate::claim::submit;
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::submit;
 
 /// The body of `forget`.
 #[derive(Debug, Deserialize, ToSchema)]

@@ -17,7 +17,7 @@ use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::{Store, metadata_at_least};
+use crate::store::{Store, metadata_at_least};
 
 /// From about the time that it takes to notice a silent peer, to a year.
 const DEAD_AFTER_MS: RangeInclusive<u64> = 5000..=365 * 86_400_000;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::service::quarantine::HeldPayments;
+use crate::recovery::quarantine::HeldPayments;
 
 /// Keys of `money` operations whose requests may have executed after the backup.
 #[derive(Serialize, Deserialize, ToSchema)]

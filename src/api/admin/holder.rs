@@ -8,8 +8,8 @@ use protocol::cause::Cause;
 use protocol::{Record, RecordName, Timestamp};
 
 use super::stats::is_current;
-use crate::service::details::{Details, Place};
-use crate::service::stats::{GATEWAY, PROCESS};
+use crate::request::details::{Details, Place};
+use crate::stats::{GATEWAY, PROCESS};
 
 /// The gateway that holds a record's latest grant.
 pub(super) struct Holder {

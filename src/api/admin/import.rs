@@ -23,22 +23,23 @@ use crate::api::claims::body::{ClaimBody, RequestBody, ResponseBody};
 use crate::api::claims::outcome::{StateResponse, rendered};
 use crate::api::claims::{input, response};
 use crate::api::extract;
+use crate::audit::{AuditOutcome, ImportKey};
 use crate::auth::admin::Principal;
 use crate::auth::tenant::{
     Identity, has_no_gateway_callers, may_belong, may_prove, requires_match, separates_callers,
     shares_records, shares_with_unverified,
 };
+use crate::claim::require_keys;
+use crate::claim::submit;
 use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{CallerKind, Isolate, Role, RouteMatch, parse_time};
+use crate::policy::retry::{BufferedRequest, Handled};
 use crate::problem::{Code, Executed, Problem};
-use crate::service::audit::{AuditOutcome, ImportKey};
-use crate::service::backend::Store;
-use crate::service::claim::require_keys;
-use crate::service::claim_input::{ClaimContent, ClaimInput};
-use crate::service::context::Collector;
-use crate::service::naming::{ClusterPolicy, Located, Subject};
-use crate::service::policy::retry::{BufferedRequest, Handled};
-use crate::service::submit;
+use crate::request::context::Collector;
+use crate::request::input::{ClaimContent, ClaimInput};
+use crate::request::naming::{Located, Subject};
+use crate::schemes::ClusterPolicy;
+use crate::store::Store;
 
 /// Exceeds the time from an import's call to its log entry, which the call's timeout and the clock
 /// skew bound. A shard takes an end that is less than a retention after that entry for a stated

@@ -12,7 +12,7 @@ use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::reconciler::{Conclusion, look_up_now};
+use crate::recovery::reconciler::{Conclusion, look_up_now};
 
 /// The result of `lookup`.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

@@ -7,8 +7,8 @@ use cluster::stats::Values;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::service::stats::resources::by_process;
-use crate::service::stats::{AVAILABLE, REGION, check_failures};
+use crate::stats::resources::by_process;
+use crate::stats::{AVAILABLE, REGION, check_failures};
 use crate::telemetry::metrics::gateway::BACKUP_ROLE;
 
 /// A service of one gateway, whose ordinary replicas all fail their checks or refuse connections.

@@ -20,7 +20,7 @@ use crate::api::extract;
 use crate::config::syntax::limits::{NODE_IDS, invalid_region, invalid_zone};
 use crate::config::{Role, parse_peer_address};
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::{latest_metadata, metadata_at_least};
+use crate::store::{latest_metadata, metadata_at_least};
 
 /// The retry delay after a concurrent metadata change.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

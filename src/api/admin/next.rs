@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use crate::api::Api;
 use crate::api::record_view::time;
 use crate::problem::Problem;
-use crate::service::next::advice;
+use crate::recovery::next::advice;
 
 /// What happens to an unfinished request unless somebody intervenes.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]

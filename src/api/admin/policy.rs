@@ -22,9 +22,9 @@ use crate::config::syntax::limits::POLICY_JSON_BYTES_MAX;
 use crate::config::{Diagnostic, Role, Severity};
 use crate::net::body::buffer;
 use crate::net::offload;
+use crate::policy::{self, ApplyError, NamingProgress, PolicyUpdate, Purpose};
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::Store;
-use crate::service::policy::{self, ApplyError, NamingProgress, PolicyUpdate, Purpose};
+use crate::store::Store;
 
 /// The body of a policy update.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]

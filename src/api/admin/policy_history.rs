@@ -13,10 +13,10 @@ use super::Call;
 use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
 use crate::config::Role;
+use crate::policy::NamingProgress;
+use crate::policy::drain::{self, DrainError};
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::Store;
-use crate::service::policy::NamingProgress;
-use crate::service::policy::drain::{self, DrainError};
+use crate::store::Store;
 
 /// The policies that the cluster keeps.
 #[derive(Serialize, Deserialize, ToSchema)]

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::api::record_view::time;
-use crate::service::journal::wire;
+use crate::recovery::journal::wire;
 
 /// The steps of a request, as its last unfinished attempt reported them.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

@@ -24,9 +24,9 @@ use crate::api::extract;
 use crate::api::record_view::time;
 use crate::config::Role;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::backend::{Store, latest_metadata, metadata_at_least};
-use crate::service::naming::ClusterPolicy;
-use crate::service::quarantine::{Decider, HeldPayments, Outlook, is_closed, restored_at};
+use crate::recovery::quarantine::{Decider, HeldPayments, Outlook, is_closed, restored_at};
+use crate::schemes::ClusterPolicy;
+use crate::store::{Store, latest_metadata, metadata_at_least};
 
 const NAME_BYTES_MAX: usize = 1024;
 

@@ -10,7 +10,7 @@ use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::auth::admin::Principal;
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::backend::Store;
+use crate::store::Store;
 
 /// Returns up to `limit` records that `accepts` accepts, with the latest grant first.
 pub(super) async fn list(

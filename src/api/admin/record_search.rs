@@ -22,11 +22,11 @@ use self::cursor::{Cursor, EARLY_MAX, Stage};
 use super::record_filter::{LIST_MAX, ListQuery};
 use crate::api::claims::SUBMIT_TIMEOUT;
 use crate::problem::{Code, Problem, instance};
-use crate::service::backend::Store;
-use crate::service::details::{Details, Kind};
-use crate::service::journal::wire;
-use crate::service::naming::ClusterPolicy;
-use crate::service::next::is_listed_as_retried;
+use crate::recovery::journal::wire;
+use crate::recovery::next::is_listed_as_retried;
+use crate::request::details::{Details, Kind};
+use crate::schemes::ClusterPolicy;
+use crate::store::Store;
 
 /// How long one call searches before it returns a partial page: with records to show, and without.
 const TIME_WITH_RESULTS: Duration = Duration::from_millis(200);

@@ -34,9 +34,9 @@ use crate::api::record_view::{RecordView, time, unnamed_operation, view};
 use crate::auth::admin::Principal;
 use crate::config::Role;
 use crate::problem::{Code, Problem};
-use crate::service::backend::Store;
-use crate::service::details::Details;
-use crate::service::naming::ClusterPolicy;
+use crate::request::details::Details;
+use crate::schemes::ClusterPolicy;
+use crate::store::Store;
 
 /// How long one call searches for matching records before it returns a partial page.
 const SEARCH_TIME: Duration = Duration::from_secs(2);

@@ -27,11 +27,11 @@ use crate::api::claims::outcome::rendered;
 use crate::api::claims::response;
 use crate::api::extract;
 use crate::api::record_view::{time, view};
+use crate::audit::Entry;
 use crate::config::Role;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::audit::Entry;
-use crate::service::backend::Store;
-use crate::service::details::Details;
+use crate::request::details::Details;
+use crate::store::Store;
 
 /// The body of `resolve`.
 #[derive(Debug, Deserialize, ToSchema)]

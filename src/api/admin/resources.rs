@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::admission::usage::Holding;
-use crate::service::stats::resources::{LIMIT, REFUSED, USED, by_process, holdings};
+use crate::stats::resources::{LIMIT, REFUSED, USED, by_process, holdings};
 
 /// One resource of one process.
 #[derive(Serialize, Deserialize, ToSchema)]

@@ -9,9 +9,9 @@ use protocol::{Record, RecordName};
 
 use super::Call;
 use crate::problem::Problem;
-use crate::service::backend::Store;
-use crate::service::naming::ClusterPolicy;
-use crate::service::quarantine::is_sender_unproven;
+use crate::recovery::quarantine::is_sender_unproven;
+use crate::schemes::ClusterPolicy;
+use crate::store::Store;
 
 /// The advice on such a record, once it waits for an operator.
 pub(super) const ADVICE: &str = "The lost cluster may have executed a request with this key, and \

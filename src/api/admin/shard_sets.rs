@@ -13,9 +13,9 @@ use super::policy::apply_problem;
 use crate::api::claims::outcome::rendered;
 use crate::api::{Api, extract};
 use crate::config::Role;
+use crate::policy;
 use crate::problem::Problem;
-use crate::service::backend::Store;
-use crate::service::policy;
+use crate::store::Store;
 
 /// A fixed list of shards.
 #[derive(Serialize, Deserialize, ToSchema)]

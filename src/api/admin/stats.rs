@@ -15,7 +15,7 @@ use crate::api::record_view::time;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::stats as names;
+use crate::stats as names;
 
 const WINDOW_DEFAULT_S: u64 = 900;
 

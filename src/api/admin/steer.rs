@@ -21,7 +21,7 @@ use crate::api::record_view::time;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::{Code, Problem};
-use crate::service::journal::is_committed_without_result;
+use crate::recovery::journal::is_committed_without_result;
 
 /// The longest result that fits into an attempt's header.
 const RESULT_BYTES_MAX: usize = 2048;

@@ -19,7 +19,7 @@ use crate::api::record_view::time;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::Problem;
-use crate::service::naming::ClusterPolicy;
+use crate::schemes::ClusterPolicy;
 
 /// Applications may put IDs into the names of steps and errors.
 const GROUPS_MAX: usize = 100;

@@ -15,7 +15,7 @@ use tower::ServiceExt;
 
 use crate::admission::BodyMemory;
 use crate::config::Policy;
-use crate::service::backend::tests::MemoryBackend;
+use crate::store::tests::MemoryBackend;
 
 mod access;
 mod import;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::api::record_view::time;
-use crate::service::details::Details;
+use crate::request::details::Details;
 
 /// One grant of a key.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

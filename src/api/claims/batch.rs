@@ -33,8 +33,8 @@ use crate::admission::Reservation;
 use crate::api::{Api, extract, json};
 use crate::net::json::short_list;
 use crate::net::offload;
+use crate::policy::retry::Handled;
 use crate::problem::{Code, Problem, ServeAgain};
-use crate::service::policy::retry::Handled;
 
 const ITEMS_MAX: usize = 256;
 

@@ -19,17 +19,17 @@ use crate::admission::Reservation;
 use crate::advice::JobCounter;
 use crate::api::extract;
 use crate::api::{Api, json, metrics};
+use crate::claim::review::Decided;
+use crate::claim::{ClaimBuilder, PreparedClaim};
+use crate::claim::{blocked_key, other_operation};
 use crate::config::{OperationSettings, ReplayMode, duration_text};
 use crate::net::offload;
+use crate::policy::retry::Handled;
 use crate::problem::Problem;
-use crate::service::backend::Store;
-use crate::service::claim::{ClaimBuilder, PreparedClaim};
-use crate::service::claim_input::Mismatch;
-use crate::service::journal::{Proof, note_grant, wire};
-use crate::service::naming::{self, Located};
-use crate::service::policy::retry::Handled;
-use crate::service::review::Decided;
-use crate::service::{blocked_key, other_operation};
+use crate::recovery::journal::{Proof, note_grant, wire};
+use crate::request::input::Mismatch;
+use crate::request::naming::{self, Located};
+use crate::store::Store;
 
 /// The maximum attempt ID length in bytes, enough for two UUIDs and a host name.
 const ATTEMPT_MAX: usize = 128;

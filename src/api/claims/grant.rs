@@ -22,13 +22,14 @@ use super::{Call, journal, locate, outcome, response};
 use crate::advice::JobCounter;
 use crate::api::Api;
 use crate::api::extract;
+use crate::claim::submit;
 use crate::config::{OperationSettings, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, Problem};
-use crate::service::backend::Store;
-use crate::service::journal::{ResumingOperation, reported, wire};
-use crate::service::naming::{self, ClusterPolicy, Located};
-use crate::service::submit;
+use crate::recovery::journal::{ResumingOperation, reported, wire};
+use crate::request::naming::{self, Located};
+use crate::schemes::ClusterPolicy;
+use crate::store::Store;
 
 /// `POST /v1/claims/renew`: extends the lease.
 #[utoipa::path(

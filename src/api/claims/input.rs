@@ -10,8 +10,8 @@ use crate::admission::Reservation;
 use crate::config::is_target;
 use crate::net::body::decompress::Content;
 use crate::problem::Problem;
-use crate::service::claim_input::{ClaimContent, HttpRequest};
-use crate::service::naming::Call;
+use crate::request::input::{ClaimContent, HttpRequest};
+use crate::request::naming::Call;
 
 /// The maximum decoded request body size, equal to the gateway's default.
 const DECODED_MAX: u64 = 1 << 20;

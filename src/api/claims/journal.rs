@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::gateway::grant_proof::GRANT;
 use crate::problem::{Code, Problem};
 use crate::protocols::effect::journal::JOURNAL;
-use crate::service::backend::Store;
+use crate::store::Store;
 
 /// The media type under which the clients store a worker's final error, with status 200.
 const FINAL_ERROR: &[u8] = b"application/vnd.oncegate.error";

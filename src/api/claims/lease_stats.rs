@@ -12,8 +12,8 @@ use protocol::{Millis, Token};
 use crate::api::metrics;
 use crate::config::Policy;
 use crate::problem::Problem;
-use crate::service::backend::BootClock;
-use crate::service::latency::{self, LatencyLimit, LatencyTrackers, Timer};
+use crate::stats::latency::{self, LatencyLimit, LatencyTrackers, Timer};
+use crate::store::BootClock;
 
 /// The maximum number of tracked grants, about 150 bytes each. The oldest are evicted.
 const WATCHED_MAX: usize = 20_000;

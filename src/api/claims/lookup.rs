@@ -19,8 +19,8 @@ use crate::config::policy::reserved::{
     ANONYMOUS_CREDENTIAL, CALLER_PREFIX, PASSTHROUGH_PREFIX, is_reserved,
 };
 use crate::problem::{Code, Problem};
-use crate::service::naming::{Call, Caller, Located, Search, Subject};
-use crate::service::sub_account;
+use crate::request::naming::{Call, Caller, Located, Search, Subject};
+use crate::request::sub_account;
 
 /// The query parameters.
 #[derive(Debug, Deserialize, IntoParams)]

@@ -24,21 +24,21 @@ use super::pending::{ClaimOptions, PendingClaim};
 use super::{Call, grant, journal};
 use crate::advice::{Advisor, declared_length};
 use crate::api::{Api, extract, json, metrics};
+use crate::claim::PreparedClaim;
+use crate::claim::blocked_key;
+use crate::claim::review::Decided;
 use crate::config::RouteMatch;
 use crate::gateway::embedded::{self, Delivery, Finished, Incoming};
 use crate::gateway::prepare::{Prepared, Verdict};
 use crate::gateway::{error_pages, grant_proof};
 use crate::net::{json_rpc, offload};
+use crate::policy::retry::Handled;
 use crate::problem::{Audience, Code, Problem};
 use crate::protocols::Recipient;
 use crate::protocols::effect::timing;
-use crate::service::backend::Store;
-use crate::service::blocked_key;
-use crate::service::claim::PreparedClaim;
-use crate::service::journal::{blocked, note_grant, wire};
-use crate::service::policy::retry::Handled;
-use crate::service::redirect::RedirectSource;
-use crate::service::review::Decided;
+use crate::recovery::journal::{blocked, note_grant, wire};
+use crate::request::redirect::RedirectSource;
+use crate::store::Store;
 use host::Interpretation;
 use messages::{
     Handle, HeaderLines, HttpClaimBody, HttpCompleteBody, HttpDecision, HttpGrant, HttpReleaseBody,

@@ -9,9 +9,9 @@ use utoipa::ToSchema;
 
 use super::response::ResponseView;
 use crate::api::json;
+use crate::claim::replay::{self, EXPIRES, ReplayResponse};
 use crate::config::ReplayMode;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::replay::{self, EXPIRES, ReplayResponse};
 
 /// The right to execute.
 #[derive(Debug, Serialize, ToSchema)]

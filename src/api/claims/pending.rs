@@ -22,14 +22,14 @@ use utoipa::IntoParams;
 
 use super::SUBMIT_TIMEOUT;
 use crate::api::extract;
+use crate::claim::review::Decided;
+use crate::claim::submit;
 use crate::config::ReplayMode;
 use crate::net::listener::probe::Connection;
 use crate::problem::{Code, Problem};
-use crate::service::backend::Store;
-use crate::service::claim_input::ClaimInput;
-use crate::service::quarantine::{awaits_lookup, until_looked_up};
-use crate::service::review::Decided;
-use crate::service::submit;
+use crate::recovery::quarantine::{awaits_lookup, until_looked_up};
+use crate::request::input::ClaimInput;
+use crate::store::Store;
 
 /// Bounds the withdrawals that a process has in flight.
 static WITHDRAWALS: Semaphore = Semaphore::const_new(32 << 10);

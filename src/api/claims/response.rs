@@ -13,10 +13,10 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::body::{ResponseBody, base64_bytes};
+use crate::claim::replay::digest_text;
 use crate::config::{OperationSettings, RouteMatch};
 use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Executed, Problem};
-use crate::service::replay::digest_text;
 
 /// The default media type of a `json` body.
 const JSON: &str = "application/json";

@@ -16,7 +16,7 @@ use tower::ServiceExt;
 use super::*;
 use crate::admission::BodyMemory;
 use crate::config::Policy;
-use crate::service::backend::tests::MemoryBackend;
+use crate::store::tests::MemoryBackend;
 
 mod batches;
 mod hosts;

@@ -8,8 +8,8 @@ use cluster::{Address, Addresses, Client, NodeId, SubmitError};
 
 use super::release::{PlannedNode, Release, peer_address};
 use super::{AUTHOR, Hook, Obstacle, TIMEOUT};
+use crate::audit::{Ending, Entry};
 use crate::config::syntax::limits::{invalid_region, invalid_zone};
-use crate::service::audit::{Ending, Entry};
 
 /// Ends the host name of a node whose pod has a new ID. Two members cannot share an address.
 const REPLACED: &str = ".replaced.invalid";

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use super::kubernetes::ResourcePath;
 use super::{AUTHOR, Hook, Obstacle};
 use crate::cli::FIRST_AUTHOR;
-use crate::service::policy::{self, ApplyError, PolicyUpdate, difference, widened_access};
+use crate::policy::{self, ApplyError, PolicyUpdate, difference, widened_access};
 
 const ANNOTATION: &str = "oncegate/applied-policy";
 

@@ -15,8 +15,8 @@ use super::location::{Opened, Target};
 use crate::api::record_view::time;
 use crate::cli::CliError;
 use crate::cli::progress::Countdown;
-use crate::service::encryption::KeyCheck;
-use crate::service::policy::BackupNamings;
+use crate::policy::BackupNamings;
+use crate::store::encryption::KeyCheck;
 
 /// The most threads that decrypt records. Each holds one chunk of a shard's file.
 const THREADS_MAX: usize = 8;

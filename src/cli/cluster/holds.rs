@@ -10,9 +10,9 @@ use tokio::time::timeout;
 
 use super::backups::{load, runtime};
 use super::process_file::ProcessFileArgs;
+use crate::audit::{Ending, Entry, check_reason};
 use crate::cli::{CliError, by_secret};
 use crate::net::object_storage::{Location, ObjectStorage, Retries};
-use crate::service::audit::{Ending, Entry, check_reason};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -23,7 +23,7 @@ use crate::config::process::upstream::parse_upstream_url;
 use crate::config::syntax::limits::{invalid_region, invalid_zone};
 use crate::config::{API_PORT, ConfigError, Kind, Policy, is_loopback, parse_peer_address};
 use crate::net::object_storage::Location;
-use crate::service::policy::refuse_empty;
+use crate::policy::refuse_empty;
 
 const UNIT: &str = include_str!("../../../deploy/systemd/oncegate.service");
 const RETRY_UNIT: &str = include_str!("../../../deploy/systemd/oncegate-retry.service");

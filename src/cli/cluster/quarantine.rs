@@ -11,9 +11,9 @@ use crate::api::responses::{EndQuarantineResponse, HeldKeysView, OutlookView};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::response::decode;
-use crate::service::naming::ClusterPolicy;
-use crate::service::policy::since_backup::EarlierPolicies;
-use crate::service::quarantine::{Decider, Outlook, Times};
+use crate::policy::since_backup::EarlierPolicies;
+use crate::recovery::quarantine::{Decider, Outlook, Times};
+use crate::schemes::ClusterPolicy;
 use crate::telemetry::text::printable;
 
 /// The most operations that a message names.

@@ -14,19 +14,17 @@ use super::location::Target;
 use super::process_file::ProcessFileArgs;
 use super::quarantine::Forecast;
 use crate::api::record_view::time;
+use crate::audit::{Ending, Entry};
 use crate::cli::audit::ReasonArgs;
 use crate::cli::toml_text::escapable;
 use crate::cli::{CliError, by_secret, folder, print_warnings, progress, read_text};
 use crate::config::keyring::FROM_VARIABLE;
 use crate::config::keyring::Keyring;
 use crate::config::{ConfigError, Diagnostic, Policy, Process, RuntimeSettings};
-use crate::service::audit::{Ending, Entry};
-use crate::service::backend::Store;
-use crate::service::encryption::KeyCheck;
-use crate::service::naming::ClusterPolicy;
-use crate::service::policy::{
-    self, PolicyCheck, PolicyChoice, Regions, RestoreError, RestorePolicy,
-};
+use crate::policy::{self, PolicyCheck, PolicyChoice, Regions, RestoreError, RestorePolicy};
+use crate::schemes::ClusterPolicy;
+use crate::store::Store;
+use crate::store::encryption::KeyCheck;
 use crate::telemetry::text::printable;
 
 /// The most policy differences that are printed without `--json`.

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use crate::cli::CliError;
 use crate::cli::data_dir::ADMIN_TOKEN;
 use crate::config::encryption::EncryptionSettings;
-use crate::service::encryption::Encryption;
+use crate::store::encryption::Encryption;
 
 /// The size of the generated cluster secret.
 const SECRET_BYTES: usize = 32;

@@ -18,13 +18,13 @@ use crate::config::keyring::Keyring;
 use crate::config::reconcile::ReconcilerSettings;
 use crate::gateway::dry_run::BODY_BYTES_MAX;
 use crate::net::shutdown::{self, Stopper};
+use crate::schemes::ClusterPolicy;
 use crate::server::memory::MemoryPlan;
 use crate::server::open_files::{ConnectionLimits, Workload};
 use crate::server::runtime::{
     HostedGateway, HostedNode, ProcessContext, http_runtime, start_nodes, stop_nodes,
 };
-use crate::service::backend::Store;
-use crate::service::naming::ClusterPolicy;
+use crate::store::Store;
 use crate::telemetry;
 
 /// Dropping it stops the node and deletes its data.

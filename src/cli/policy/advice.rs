@@ -17,7 +17,7 @@ use crate::api::responses::{AdviceList, PolicyResponse};
 use crate::cli::CliError;
 use crate::cli::admin_api::ApiArgs;
 use crate::cli::response::decode;
-use crate::service::policy::difference;
+use crate::policy::difference;
 use crate::telemetry::text::printable;
 
 /// What the report cannot show. Its absence must not reassure anyone.

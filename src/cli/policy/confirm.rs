@@ -7,7 +7,7 @@ use toml_edit::DocumentMut;
 
 use crate::cli::CliError;
 use crate::config::{Policy, TenantBlocks};
-use crate::service::policy::lockout::has_operator;
+use crate::policy::lockout::has_operator;
 use crate::telemetry::text::printable;
 
 /// Whether `text` could lock out the last admin.

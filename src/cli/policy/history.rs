@@ -16,7 +16,7 @@ use crate::cli::admin_api::ApiArgs;
 use crate::cli::audit::ReasonArgs;
 use crate::cli::response::decode;
 use crate::cli::toml_text::escapable;
-use crate::service::policy::{difference, edits, revived_access};
+use crate::policy::{difference, edits, revived_access};
 use crate::telemetry::text::printable;
 
 /// Allows for downloading the largest policy.

@@ -6,8 +6,8 @@ use serde_json::{Map, Value, json};
 
 use super::requests::Observations;
 use super::verdicts::{Concurrent, Mismatch, Retry, summary};
+use crate::claim::replay::EXPIRES;
 use crate::config::Field;
-use crate::service::replay::EXPIRES;
 use crate::telemetry::text::printable;
 use crate::terms;
 

@@ -12,8 +12,8 @@ use serde_json::Value;
 use super::decisions::Decision;
 use super::session::Session;
 use crate::api::responses::AuditEntry;
+use crate::audit::{AuditOutcome, Entry};
 use crate::cli::response::{Page, Refusal, decode};
-use crate::service::audit::{AuditOutcome, Entry};
 
 /// The ways in which a row and an audit entry can name the same record.
 #[derive(PartialEq, Eq, Hash)]

@@ -7,11 +7,9 @@ use std::time::{Duration, Instant};
 
 use cluster::meta::PolicyDocument;
 
+use crate::policy::{self, ApplyError, PolicyUpdate, difference, edits, is_earlier_version};
 use crate::server::runtime::ProcessContext;
-use crate::service::backend::{Store, latest_metadata};
-use crate::service::policy::{
-    self, ApplyError, PolicyUpdate, difference, edits, is_earlier_version,
-};
+use crate::store::{Store, latest_metadata};
 
 /// The name of the saved copy.
 pub(super) const DEPLOYED: &str = "deployed-policy.toml";

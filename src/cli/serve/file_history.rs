@@ -16,8 +16,8 @@ use tokio::task::spawn_blocking;
 use super::edit::DEPLOYED;
 use crate::cli::data_dir;
 use crate::net::offload;
-use crate::service::backend::Store;
-use crate::service::policy::{difference, edits, newest_earlier_version, restriction};
+use crate::policy::{difference, edits, newest_earlier_version, restriction};
+use crate::store::Store;
 
 const REFUSED: &str = "refused-policy.toml";
 

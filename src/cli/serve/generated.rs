@@ -20,9 +20,9 @@ use crate::cli::{CliError, DEFAULT_POLICY, InitialPolicy, bind, folder, read_pol
 use crate::config::keyring::{FROM_VARIABLE, Keyring, SecretList};
 use crate::config::{ConfigError, Policy, Process, Severity, is_loopback};
 use crate::net::object_storage::Location;
+use crate::policy::refuse_empty;
 use crate::server::ephemeral;
 use crate::server::runtime::STARTUP_WAIT;
-use crate::service::policy::refuse_empty;
 
 /// The encryption key, which is also the cluster secret. It is never written to the disk.
 const SECRET: &str = "ONCEGATE_SECRET";

@@ -22,10 +22,10 @@ use tokio::time::{sleep, timeout};
 use super::edit::{Edit, TIMEOUT};
 use super::file_history::{FileHistory, FileState};
 use crate::cli::read_text;
+use crate::policy::{ApplyError, edits};
 use crate::server::client_gate::ClientGate;
 use crate::server::runtime::{PolicyVersion, ProcessContext};
-use crate::service::backend::{Store, latest_metadata};
-use crate::service::policy::{ApplyError, edits};
+use crate::store::{Store, latest_metadata};
 use crate::telemetry::metrics::process::POLICY_FILE_UNAPPLIED;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

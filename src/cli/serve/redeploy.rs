@@ -9,8 +9,8 @@ use super::edit::{DEPLOYED, Edit, TIMEOUT};
 use super::generated::KEY_ID;
 use crate::cli::data_dir::{DataDir, PROCESS_FILE};
 use crate::cli::{CliError, DEFAULT_POLICY};
+use crate::policy::{ApplyError, edits, is_earlier_version};
 use crate::server::runtime::ProcessContext;
-use crate::service::policy::{ApplyError, edits, is_earlier_version};
 
 /// Written for the operator after a refusal, when no API is there to show it.
 const ACTIVE: &str = "active-policy.toml";

@@ -14,7 +14,7 @@ use crate::config::process::{KEYED_BODY, REQUEST_BODY};
 use crate::net::json_rpc::with_members;
 use crate::net::raw_json;
 use crate::protocols::Protocol;
-use crate::service::naming::key::brings_key;
+use crate::request::naming::key::brings_key;
 
 impl Rig<'_> {
     /// Adds the gateway's advice for the `wanted` symptoms, unless the report has it already.

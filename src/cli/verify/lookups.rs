@@ -14,7 +14,7 @@ use super::report::{Line, Verdict};
 use super::rig::{RETRY_PAUSE, Rig, Run};
 use super::trace::{Attempt, Trace};
 use crate::cli::CliError;
-use crate::service::reconciler::try_lookup;
+use crate::recovery::reconciler::try_lookup;
 
 /// See [`try_lookup`].
 type Lookup = Result<Result<Finding, String>, String>;

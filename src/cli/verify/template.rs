@@ -17,9 +17,9 @@ use crate::config::{Field, OperationSettings, Source};
 use crate::gateway::dry_run::{DryRun, Verdict};
 use crate::net::rpc::RpcProtocol;
 use crate::problem::Code;
-use crate::service::naming::ClusterPolicy;
-use crate::service::naming::key::brings_key;
-use crate::service::site::Site;
+use crate::request::naming::key::brings_key;
+use crate::request::site::Site;
+use crate::schemes::ClusterPolicy;
 
 pub(super) struct Template<'a> {
     pub(super) settings: Arc<OperationSettings>,

@@ -12,7 +12,7 @@ use crate::config::route::PathParameter;
 use crate::config::syntax::section::{Located, Section};
 use crate::net::rpc::protobuf::FieldPath;
 
-/// Maximum number of fields. At [`VALUE_BYTES_MAX`](crate::service::sub_account) each, record names
+/// Maximum number of fields. At [`VALUE_BYTES_MAX`](crate::request::sub_account) each, record names
 /// stay well within their limit.
 const FIELDS_MAX: usize = 8;
 

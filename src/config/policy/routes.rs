@@ -17,7 +17,7 @@ pub(crate) struct Routes {
     /// Whether two routes [cross](Route::crosses), so that the first match may not be the best.
     pub(crate) has_crossing: bool,
     /// Whether the variants of a path are one request. In a cluster, its naming history says so;
-    /// see `service::policy::path_variants`.
+    /// see `policy::path_variants`.
     pub(crate) merges_spellings: bool,
     /// Whether a variant of a more specific route wins over a catch-all that matches the path as
     /// it stands. The naming history says that too.

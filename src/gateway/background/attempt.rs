@@ -20,8 +20,8 @@ use crate::gateway::prepare::{Mode, Request, Verdict};
 use crate::gateway::proxied::{Proxied, Reserved, Sender};
 use crate::gateway::stored_request::Original;
 use crate::problem::{Code, Problem};
-use crate::service::backend::latest_metadata;
-use crate::service::next::handler_state;
+use crate::recovery::next::handler_state;
+use crate::store::latest_metadata;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::Active;
 use crate::gateway::{Gateway, Shared};
-use crate::service::encryption::NO_REQUEST_KEY;
+use crate::store::encryption::NO_REQUEST_KEY;
 use crate::telemetry::metrics::gateway::{STORED_AGE, STORED_REQUESTS};
 
 /// The pause between scans grows with their result. Its maximum is well below the silence after

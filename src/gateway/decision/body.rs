@@ -13,8 +13,8 @@ use crate::net::body::decompress::{Content, TooLarge};
 use crate::net::offload;
 use crate::problem::Problem;
 use crate::protocols::{Extent, Message, Role};
-use crate::service::claim_input::HttpRequest;
-use crate::service::field_key::UnreadKey;
+use crate::request::field_key::UnreadKey;
+use crate::request::input::HttpRequest;
 
 /// What a body and the query show about their request.
 #[derive(Clone)]

@@ -8,8 +8,8 @@ use super::{Coverage, EntryPoint, Reason, Routed};
 use crate::config::{Field, Mode, OperationSettings, RequestPath};
 use crate::gateway::headers::KEY;
 use crate::protocols::Extent;
-use crate::service::field_key::{can_rule_out_key, may_be_in_body};
-use crate::service::naming::key::brings_key;
+use crate::request::field_key::{can_rule_out_key, may_be_in_body};
+use crate::request::naming::key::brings_key;
 
 /// Whether a request has a key or must have one, whatever its body holds.
 pub(super) fn is_keyed(settings: &OperationSettings, headers: &HeaderMap) -> bool {

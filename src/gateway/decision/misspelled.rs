@@ -8,8 +8,8 @@ use super::{Coverage, EntryPoint, Reason, Routed};
 use crate::config::policy::lookalikes::bare_segments;
 use crate::config::{Isolate, OperationSettings, Route, Source};
 use crate::problem::Problem;
-use crate::service::field_key::UnreadKey;
-use crate::service::naming::key::brings_key;
+use crate::request::field_key::UnreadKey;
+use crate::request::naming::key::brings_key;
 
 impl Routed<'_> {
     /// Rejects `/pay;v=1` if it would lack the protection of `/pay`, whose handler it may reach.

@@ -17,7 +17,7 @@ use super::{Driver, Job, now};
 use crate::gateway::exchange::{self, ExchangeEvent, UpstreamResponse};
 use crate::gateway::{error_pages, upstream};
 use crate::problem::Problem;
-use crate::service::journal;
+use crate::recovery::journal;
 
 /// How long a new request waits for a replica, and how often it tries to connect meanwhile.
 const RESTART_WAIT: Duration = Duration::from_secs(5);

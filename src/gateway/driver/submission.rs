@@ -11,8 +11,8 @@ use tracing::Instrument;
 use super::{Driver, now};
 use crate::config::ReplayMode;
 use crate::gateway::metrics;
-use crate::service::backend::Store;
-use crate::service::journal;
+use crate::recovery::journal;
+use crate::store::Store;
 use crate::telemetry::trace;
 
 /// Timeout for one submission. Leader failover takes up to two seconds and a submitted claim is

@@ -18,8 +18,8 @@ use crate::gateway::headers::ForwardedKey;
 use crate::gateway::tests::settings;
 use crate::gateway::tests::stub::{Step, Stub, TIMEOUT};
 use crate::protocols::effect::EffectRules;
-use crate::service::backend::tests::{Fault, Kind, MemoryBackend};
-use crate::service::claim_input::ClaimContent;
+use crate::request::input::ClaimContent;
+use crate::store::tests::{Fault, Kind, MemoryBackend};
 
 mod faults;
 mod outcomes;
@@ -95,7 +95,7 @@ impl Bench {
             name: name.clone(),
         };
         let (policy, _) = crate::config::Policy::parse("policy.toml".as_ref(), "").unwrap();
-        let policy = Arc::new(crate::service::naming::schemes::ClusterPolicy::from(policy));
+        let policy = Arc::new(crate::schemes::ClusterPolicy::from(policy));
         let route = policy.matching(&Method::POST, "/orders");
         let advisor = crate::advice::Advisor::of_operation(&policy, &route).unwrap();
         let token = claim.token;

@@ -10,7 +10,7 @@ use crate::advice::{Advisor, Symptom};
 use crate::gateway::exchange::{ExchangeEvent, UpstreamResponse};
 use crate::gateway::store_policy::StorePolicy;
 use crate::gateway::upstream::ClosingServer;
-use crate::service::claim_input::ClaimInput;
+use crate::request::input::ClaimInput;
 
 pub(crate) struct Watch {
     pub(super) advisor: Advisor,

@@ -3,7 +3,7 @@ use std::net::Ipv6Addr;
 
 use super::*;
 use crate::gateway::tests::policy;
-use crate::service::naming::ClusterPolicy;
+use crate::schemes::ClusterPolicy;
 
 const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
 

@@ -15,13 +15,13 @@ use tokio::time::{Instant, timeout_at};
 use super::tee::{BodyCopy, End, Tee};
 use crate::admission::Reservation;
 use crate::advice::{Advisor, Symptom};
+use crate::claim::misrouted;
 use crate::config::OperationSettings;
 use crate::gateway::exchange::UNSTORED_BYTES_MAX;
 use crate::gateway::store_policy::StorePolicy;
 use crate::net::rpc::RpcProtocol;
 use crate::protocols::effect::timing;
 use crate::protocols::{grpc, result_event};
-use crate::service::misrouted;
 
 /// Stands for an unknown outcome. Real responses with this status are never stored.
 pub(super) const UNKNOWN: u16 = 504;

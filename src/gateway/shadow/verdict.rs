@@ -6,12 +6,12 @@ use protocol::policy::is_never_stored;
 use protocol::response::StoredBody;
 use protocol::{CommandOutput, Outcome};
 
+use crate::claim::replay::ReplayResponse;
 use crate::config::{Mode, ReplayMode, RouteMatch};
 use crate::gateway::metrics;
 use crate::problem::{AUTH_ENDPOINT, Code, Problem};
-use crate::service::naming::ClusterPolicy;
-use crate::service::replay::ReplayResponse;
-use crate::service::site::Site;
+use crate::request::site::Site;
+use crate::schemes::ClusterPolicy;
 
 /// How a request would have been handled under enforcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

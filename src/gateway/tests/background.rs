@@ -16,8 +16,8 @@ use super::stub::{Step, Stub};
 use crate::config::encryption::EncryptionSettings;
 use crate::gateway::background;
 use crate::net::shutdown;
-use crate::service::backend::tests::MemoryBackend;
-use crate::service::encryption::Encryption;
+use crate::store::encryption::Encryption;
+use crate::store::tests::MemoryBackend;
 
 fn operation(name: &str) -> String {
     format!(

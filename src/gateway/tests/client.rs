@@ -22,8 +22,8 @@ use crate::gateway::Upstreams;
 use crate::net::listener;
 use crate::net::shutdown::{self, Stopper};
 use crate::net::tls::ClientTls;
-use crate::service::backend::tests::MemoryBackend;
-use crate::service::naming::ClusterPolicy;
+use crate::schemes::ClusterPolicy;
+use crate::store::tests::MemoryBackend;
 
 /// A gateway on a dedicated port, stopped on drop.
 pub(super) struct Served {

@@ -13,7 +13,7 @@ use super::client::Served;
 use super::stub::Stub;
 use crate::auth::tenant::issuer::{Key, claims, with};
 use crate::config::Policy;
-use crate::service::naming::ClusterPolicy;
+use crate::schemes::ClusterPolicy;
 
 const BODY: &str = r#"{"amount":1}"#;
 
@@ -54,7 +54,7 @@ async fn users_of_a_proxy_that_names_none_share_responses_only_if_the_policy_say
 async fn name_of_the_machine_is_no_other_host() {
     let (served, _api) = start(&passthrough("stable")).await;
     let via = |host: &str| format!("{ALICE}\r\nx-forwarded-host: {host}");
-    let machine = crate::service::details::machine_name();
+    let machine = crate::request::details::machine_name();
     expect(&served, &[(&via("acme.shop.example"), EXECUTED), (&via(machine), REPLAYED)]).await;
 }
 

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::client::{Got, Served, keyed};
 use super::stub::{Step, Stub};
-use crate::service::backend::tests::Kind;
+use crate::store::tests::Kind;
 
 const CREATED: &str = "HTTP/1.1 201 Created\r\ncontent-length: 7\r\n\r\n{\"n\":1}";
 

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use super::API_KEY;
 use super::client::{Got, Served, keyed};
 use super::stub::{Step, Stub};
-use crate::service::backend::tests::Kind;
+use crate::store::tests::Kind;
 
 const LINE: &str = "POST /graphql";
 const PROFILE: &str = "[defaults]\nprofile = 'graphql'\n";

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use super::client::{Served, keyed};
 use super::http2_stub::{Act, Http2Stub};
 use super::stub::{Step, Stub};
-use crate::service::backend::tests::Kind;
+use crate::store::tests::Kind;
 
 const HEAD: Act = Act::Head(":status: 200\ncontent-type: application/grpc+proto");
 const PAID: &[u8] = b"\0\0\0\0\x04paid";

@@ -86,7 +86,7 @@ async fn stream_reset_does_not_cancel_the_execution() {
     let twin = client.send_request(post("k")).await.unwrap();
     assert_eq!(twin.status(), 409, "it goes on");
     go.notify_one();
-    served.backend.until(crate::service::backend::tests::Kind::Complete, 1).await;
+    served.backend.until(crate::store::tests::Kind::Complete, 1).await;
     served.backend.until_record(is_done).await;
     let again = client.send_request(post("k")).await.unwrap();
     assert_eq!(again.headers()["idempotent-replayed"], "true");

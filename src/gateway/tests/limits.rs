@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::client::{Served, keyed};
 use super::stub::{Step, Stub, TIMEOUT};
 use crate::admission::BodyMemory;
-use crate::service::backend::tests::Kind;
+use crate::store::tests::Kind;
 
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
 const RATE: &str = "rate_limit = { per_second = 1, burst = 3 }\n";

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use super::authentication::{TRUSTED, trusted};
 use super::client::Served;
 use super::stub::{Step, Stub};
-use crate::service::backend::tests::Kind;
+use crate::store::tests::Kind;
 
 const CREATED: &str = "HTTP/1.1 201 Created\r\ncontent-length: 2\r\n\r\nok";
 const BUSY: &str = "HTTP/1.1 429 Too Many Requests\r\ncontent-length: 0\r\n\r\n";

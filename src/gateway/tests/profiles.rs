@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use super::API_KEY;
 use super::client::{Got, Served, keyed, request};
 use super::stub::{Step, Stub};
-use crate::service::backend::tests::Kind;
+use crate::store::tests::Kind;
 
 const CREATED: &str = "HTTP/1.1 201 Created\r\nlocation: /orders/1\r\ncontent-length: 7\r\n\r\n\
     {\"n\":1}";

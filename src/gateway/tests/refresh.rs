@@ -4,7 +4,7 @@ use protocol::record::{Record, State};
 
 use super::client::{Got, Served, keyed};
 use super::stub::{Step, Stub};
-use crate::service::backend::tests::Kind;
+use crate::store::tests::Kind;
 
 fn mode(replay: &str) -> String {
     format!("[[operation]]\nmatch = \"POST /orders\"\nname = \"orders\"\nreplay = \"{replay}\"\n")

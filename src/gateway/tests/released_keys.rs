@@ -9,7 +9,7 @@ use protocol::{Command, Outcome, Record, ReleaseEvidence};
 use super::callers::{ALICE, passthrough, post, reply};
 use super::client::Served;
 use super::stub::Stub;
-use crate::service::backend::tests::Kind;
+use crate::store::tests::Kind;
 
 const REFRESHED: &str = "authorization: Token alice-refreshed";
 const PAYMENT: &str = r#"{"amount":1}"#;

@@ -2,7 +2,7 @@
 
 use super::client::Served;
 use super::stub::Stub;
-use crate::service::backend::tests::Kind;
+use crate::store::tests::Kind;
 
 const SHADOW: &str = "[defaults]\nmode = \"shadow\"\n";
 

@@ -15,7 +15,7 @@ use super::stub::Stub;
 use crate::admission::BodyMemory;
 use crate::auth::tenant::issuer::{AUDIENCE, ISSUER, Key, claims, jwks, with};
 use crate::gateway::embedded::Finished;
-use crate::service::redirect::RedirectSource;
+use crate::request::redirect::RedirectSource;
 
 /// A status, header lines and a body.
 type Reply = (u16, &'static str, &'static str);

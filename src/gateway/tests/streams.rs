@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::client::{Client, Got, Served, keyed, request};
 use super::stub::{Step, Stub, TIMEOUT};
-use crate::service::backend::tests::Kind;
+use crate::store::tests::Kind;
 
 const FIRST: &str = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\none\r\n";
 const SECOND: &str = "3\r\ntwo\r\n";

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::client::{Client, Served, keyed, request};
 use super::stub::{Step, Stub, TIMEOUT};
-use crate::service::backend::tests::{Fault, Kind};
+use crate::store::tests::{Fault, Kind};
 
 const LINE: &str = "POST /orders";
 const EARLY: &str = "[defaults]\nrespond = 'early'\n";

@@ -15,7 +15,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::client::Served;
 use crate::net::tls::ClientTls;
-use crate::service::backend::tests::Kind;
+use crate::store::tests::Kind;
 
 const CREATED: &[u8] = b"HTTP/1.1 201 Created\r\ncontent-length: 7\r\n\r\n{\"n\":1}";
 

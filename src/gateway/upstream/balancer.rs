@@ -171,7 +171,7 @@ impl Upstream {
     pub(crate) fn new(
         url: &http::Uri,
         tls: Option<&crate::net::tls::ClientTls>,
-        clock: crate::service::backend::BootClock,
+        clock: crate::store::BootClock,
     ) -> Self {
         let pool = Arc::new(Pool::new(Default::default(), 1024, 0, clock));
         Self::start("", &UpstreamSettings::single(url, tls), &pool)

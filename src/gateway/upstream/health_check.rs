@@ -13,7 +13,7 @@ use super::pool::Pool;
 use super::replica::Replica;
 use super::version::RequestKind;
 use crate::config::process::upstream::HealthCheck;
-use crate::service::stats::check_failures;
+use crate::stats::check_failures;
 
 /// The method of gRPC's standard health service.
 const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";

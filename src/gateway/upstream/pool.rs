@@ -26,7 +26,7 @@ use crate::config::process::upstream::UpstreamTimeouts;
 use crate::net::read_buffers;
 use crate::net::resolver::reuse_deadline;
 use crate::net::tls::Socket;
-use crate::service::backend::BootClock;
+use crate::store::BootClock;
 
 /// Maximum idle connections. Requests leave the cluster in batches, so a smaller pool would
 /// close and reopen connections just when the gateway is busiest.

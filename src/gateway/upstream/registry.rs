@@ -8,7 +8,7 @@ use cluster::ServiceChecks;
 use super::Upstream;
 use super::pool::Pool;
 use crate::config::{GatewaySettings, Policy};
-use crate::service::backend::BootClock;
+use crate::store::BootClock;
 
 /// All upstreams of a process. They share one connection pool.
 pub(crate) struct Upstreams {

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::frames::{OutgoingFrames, server_version};
 use crate::net::read_buffers;
 use crate::net::tls::Socket;
-use crate::service::backend::BootClock;
+use crate::store::BootClock;
 
 /// Sentinel for "no limit".
 const NEVER: u64 = u64::MAX;

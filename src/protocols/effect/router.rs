@@ -1,6 +1,6 @@
 //! The responses of a router to a spelling of a path that it does not serve.
 //!
-//! They are usually stored, and `service::misrouted` removes them when another spelling arrives.
+//! They are usually stored, and `claim::misrouted` removes them when another spelling arrives.
 
 use http::header::{CONTENT_ENCODING, LOCATION};
 use http::{HeaderMap, HeaderValue};

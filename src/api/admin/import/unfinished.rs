@@ -10,8 +10,8 @@ use protocol::{Command, Fingerprint, Outcome, Record, RequestDigest};
 
 use crate::api::admin::Call;
 use crate::problem::Problem;
-use crate::service::backend::Store;
-use crate::service::claim_input::normalized_fingerprint;
+use crate::request::input::normalized_fingerprint;
+use crate::store::Store;
 
 const REASON: &str = "imported after a restore";
 

@@ -13,9 +13,9 @@ use futures_util::future::try_join_all;
 use protocol::{IdempotencyKey, Record, RecordName, Scope};
 
 use crate::api::admin::record_filter::ListQuery;
-use crate::service::backend::Store;
-use crate::service::naming::ClusterPolicy;
-use crate::service::record_key::RecordKey;
+use crate::request::record_key::RecordKey;
+use crate::schemes::ClusterPolicy;
+use crate::store::Store;
 
 /// Each scope of a shard takes a round trip to its leader. After the first few, time counts too.
 const STORED_SCOPES_MIN: usize = 3;

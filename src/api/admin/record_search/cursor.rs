@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use protocol::{RecordName, Timestamp};
 use sha2::{Digest, Sha256};
 
-use crate::service::backend::Store;
+use crate::store::Store;
 
 /// Starts a cursor that lists records which were returned early. No stage has this number.
 const HAS_EARLY: u8 = 0x80;

@@ -23,8 +23,8 @@ use crate::config::OperationSettings;
 use crate::config::policy::services::request_host;
 use crate::gateway::embedded::Incoming;
 use crate::problem::Problem;
-use crate::service::backend::Store;
-use crate::service::naming::ClusterPolicy;
+use crate::schemes::ClusterPolicy;
+use crate::store::Store;
 
 /// A request with or without its host, and its record if it is protected and valid.
 pub(super) struct Interpretation {

@@ -22,7 +22,7 @@ use crate::net::json_rpc::Call;
 use crate::net::listener::escape_target;
 use crate::problem::{Code, Problem};
 use crate::protocols::RequestShape;
-use crate::service::naming::ClusterPolicy;
+use crate::schemes::ClusterPolicy;
 
 /// The header limits of the gateway's listener and upstream client.
 const HEADER_LINES_MAX: usize = 1024;

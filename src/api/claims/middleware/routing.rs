@@ -19,7 +19,7 @@ use crate::api::claims::Call;
 use crate::gateway::embedded::Incoming;
 use crate::net::listener::escape_target;
 use crate::problem::Problem;
-use crate::service::naming::{Framework, PathVariants};
+use crate::request::naming::{Framework, PathVariants};
 
 /// How the application routes the request.
 #[derive(Clone, Deserialize, IntoParams)]

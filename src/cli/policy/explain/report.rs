@@ -18,7 +18,7 @@ use crate::config::{
 use crate::gateway::dry_run::{DryRun, Identification, Reason, Verdict};
 use crate::problem::{Code, Problem};
 use crate::protocols::effect::EffectRules;
-use crate::service::naming::ForwardedKey;
+use crate::request::naming::ForwardedKey;
 
 pub(in crate::cli) const BELOW: &str = "The rest describes a protected request.";
 

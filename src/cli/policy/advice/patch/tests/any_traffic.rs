@@ -18,7 +18,7 @@ use crate::advice::ledger::Ledger;
 use crate::advice::{Entry, Symptom};
 use crate::api::responses::{AdviceList, AdviceView};
 use crate::config::Policy;
-use crate::service::site::Site;
+use crate::request::site::Site;
 
 const SEEDS: u64 = 300;
 

@@ -1,0 +1,15 @@
+//! Builds claims, submits them, and interprets the answers. The gateway and the claims API share it.
+//!
+//! A claim passes `rate_limit`, `builder`, `submit` and `review`. The other modules make a response
+//! of what the shard has answered.
+
+pub(crate) mod blocked_key;
+mod builder;
+pub(crate) mod misrouted;
+pub(crate) mod other_operation;
+pub(crate) mod rate_limit;
+pub(crate) mod replay;
+pub(crate) mod review;
+pub(crate) mod submit;
+
+pub(crate) use self::builder::{ClaimBuilder, PreparedClaim, require_keys};
