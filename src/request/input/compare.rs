@@ -1,10 +1,10 @@
 //! Decides whether a request is a retry of the one that its key's record has.
 //!
 //! The obvious test is to compare two digests, and the shard does just that. Equal digests are one
-//! request. But unequal ones can be too, because a digest also depends on the policy and the release
-//! under which it was computed, and on what proxies did on the way. Only the sender has the request
-//! to find that out. So the shard returns the stored digest, and the sender calls [`compare`]. It
-//! either claims again with another digest, or refuses the request.
+//! request. But unequal ones can be too, because a digest also depends on the policy and on the
+//! release that computed it, and on what proxies did on the way. Only the sender has the request to
+//! find that out. So the shard returns the stored digest, and the sender calls [`compare`]. It then
+//! claims again with another digest, or refuses the request.
 //!
 //! A digest has two parts. The *fingerprint* covers the method, the target and the body. The
 //! [*context*](crate::request::context) has a hash of each header that says who sends the request.
