@@ -1,4 +1,4 @@
-//! Builds claims, submits them, and interprets the answers. The gateway and the claims API share it.
+//! Builds claims, submits them and interprets the answers, for the gateway and the claims API.
 //!
 //! A claim passes `rate_limit`, `builder`, `submit` and `review`. The other modules make a response
 //! of what the shard has answered.

@@ -102,8 +102,8 @@ pub(crate) fn is_possible(decided: &CommandOutput) -> bool {
 ///
 /// # Errors
 ///
-/// [`ReviewError::ServeAgain`] once the record is removed and the key is free. Any other error means
-/// that the record could not be read or removed.
+/// [`ReviewError::ServeAgain`] once the record is removed and the key is free. Any other error
+/// means that the record could not be read or removed.
 pub(super) async fn discard(
     store: &Store,
     claim: &Claim,

@@ -273,7 +273,8 @@ impl<'a, S: Source> Request<'a, S> {
         }
 
         // The request is the record's own, also if its claim did not compare cookie pieces.
-        if matches!(&self.mode, Mode::Resend { stored, .. } if !located.record.is_bound_like(stored))
+        if let Mode::Resend { stored, .. } = &self.mode
+            && !located.record.is_bound_like(stored)
         {
             located.record.pieces = None;
         }

@@ -150,7 +150,7 @@ impl Context {
         rest.is_empty().then_some(Self { is_partial, entries, ..Self::empty(coverage) })
     }
 
-    /// What keeps this request from being a retry of the one with the `stored` context, if anything.
+    /// What keeps this request from being a retry of the one with the `stored` context.
     pub(crate) fn differences(&self, stored: &[u8]) -> Option<Differences> {
         let labels = self.differing_labels(stored);
         (!labels.is_empty()).then(|| Differences { context: self.clone(), labels })

@@ -62,7 +62,7 @@
 //! ```
 //!
 //! A released key is free for any request, but the retry of the released one must get that one's
-//! derived key. The shard cannot tell the two apart, and so asks. The claim goes on with its answer.
+//! derived key. The shard cannot tell the two apart, and asks. The next claim has the answer.
 
 use protocol::{Outcome, RequestDigest};
 
