@@ -29,7 +29,7 @@ pub(crate) enum Reviewed {
     },
 }
 
-/// An answer that stands.
+/// An answer that needs no further review.
 pub(crate) struct Decided {
     pub(crate) output: CommandOutput,
     /// The reason, if the key belongs to another request.
@@ -47,7 +47,7 @@ pub(crate) enum ReviewError {
     ServeAgain,
 }
 
-/// Whether [`review`] could change `output`. This needs no I/O.
+/// False if [`review`] would certainly leave `output` as it is. This needs no I/O.
 pub(crate) fn is_needed(output: &CommandOutput, input: &ClaimInput) -> bool {
     matches!(output.outcome, Outcome::Reused { .. } | Outcome::OtherOperation)
         || input.requires_match()
@@ -55,7 +55,7 @@ pub(crate) fn is_needed(output: &CommandOutput, input: &ClaimInput) -> bool {
         || follower::is_possible(output, input)
 }
 
-/// See the module.
+/// Applies the four rules to the answer to `claim`.
 ///
 /// # Errors
 ///
@@ -67,6 +67,10 @@ pub(crate) async fn review(
     mut output: CommandOutput,
     deadline: Instant,
 ) -> Result<Reviewed, ReviewError> {
+    if !is_needed(&output, input) {
+        return Ok(Reviewed::Final(output.into()));
+    }
+
     if follower::is_possible(&output, input)
         && Box::pin(follower::is_misnamed(store, claim, input, deadline)).await
     {

@@ -6,9 +6,10 @@
 //! find that out. So the shard returns the stored digest, and the sender calls [`compare`]. It then
 //! claims again with another digest, or refuses the request.
 //!
-//! A digest has two parts. The *fingerprint* covers the method, the target and the body. The
-//! [*context*](crate::request::context) has a hash of each header that says who sends the request.
-//! In these examples, `F` and `C` stand for them.
+//! A digest has two parts, which are `F` and `C` in the examples. The *fingerprint* covers mainly
+//! the method, the target and the body. The [*context*](crate::request::context) has a hash of each
+//! header that may say who sends the request, and for which account. `tests/pairs` has many more
+//! examples, with their answers.
 //!
 //! # A retry through another proxy
 //!
@@ -50,9 +51,9 @@
 //! second  POST /pay {"sum":7}   claims  F2, and is refused: "/sum" differs
 //! ```
 //!
-//! No rules make these equal. Only here does the error say that the request *was not executed*, and
-//! only if the request itself must be the cause. A fingerprint may also cover the credential, and
-//! then hides whether the rest is equal.
+//! No rules make these equal, so the error says that the request *was not executed*. So does that
+//! for a key of another operation. But a fingerprint may also cover the credential, and then hides
+//! whether the rest is equal. Such a request *may have been executed*.
 //!
 //! # A question about a released request
 //!
@@ -62,7 +63,8 @@
 //! ```
 //!
 //! A released key is free for any request, but the retry of the released one must get that one's
-//! derived key. The shard cannot tell the two apart, and asks. The next claim has the answer.
+//! derived key. The shard cannot tell the two apart, and so rejects the claim for now. The next one
+//! [rules out](RequestDigest::ruling_out) the released request, and runs with a new derived key.
 
 use protocol::{Outcome, RequestDigest};
 
@@ -70,7 +72,6 @@ use super::{ClaimContent, ClaimInput, Mismatch};
 use crate::protocols::Protocol;
 
 /// How a record differs from a claim, as far as its shard can see.
-#[derive(Clone)]
 pub(crate) enum Conflict {
     Operation,
     /// The record has this other digest.
