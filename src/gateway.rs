@@ -30,6 +30,7 @@ mod proxied;
 mod read_ahead;
 mod refresh;
 mod request;
+mod request_body;
 mod requester;
 mod response;
 mod shadow;
@@ -56,7 +57,7 @@ use http::request::Parts;
 
 use auth_upstream::ApiReplicas;
 use open_requests::OpenRequests;
-use prepare::Records;
+use prepare::{Owner, Records};
 use upstream::Upstream;
 pub(crate) use upstream::Upstreams;
 
@@ -150,7 +151,8 @@ impl Gateway {
     }
 
     fn records(&self) -> Records<'_> {
-        Records { policy: &self.shared.policy, store: &self.shared.backend }
+        let Shared { policy, backend, tenants, .. } = &*self.shared;
+        Records { policy, store: backend, owner: Owner::Client(tenants) }
     }
 
     fn advisor(&self, matched: &RouteMatch<'_>, head: &Parts) -> Advisor {

@@ -7,15 +7,15 @@ use protocol::Timestamp;
 pub(crate) use super::decision::Reason;
 use super::decision::{BodyFacts, Buffered, Routed};
 pub(crate) use super::prepare::Verdict;
-use super::prepare::{Admitted, Identified, Mode, Request, Source};
+use super::prepare::{Admitted, Mode, Request, Source};
 use crate::admission::{BodyMemory, Reservation};
-use crate::auth::tenant::{Identity, Tenants};
+use crate::auth::tenant::Identity;
 use crate::config::RouteMatch;
 use crate::net::body::decompress::Content;
 use crate::problem::Problem;
 use crate::protocols::Extent;
 use crate::request::input::HttpRequest;
-use crate::request::naming::{Caller, NamedRecord};
+use crate::request::naming::NamedRecord;
 use crate::schemes::ClusterPolicy;
 
 /// The largest body that a gateway can be configured to accept.
@@ -61,7 +61,7 @@ impl<'a> DryRun<'a> {
             Identification::Known | Identification::Remote(_) => Ok(caller.clone()),
             Identification::Failed(problem) => Err(problem.clone()),
         };
-        let source = Offline { body, tenants: &tenants, identity };
+        let source = Offline { body, identity };
         let mut request = Request::new(Mode::Gateway, policy, &route, head, source);
         let verdict = request.admit(None).await.and_then(|verdict| match verdict {
             Verdict::Protect(_) => record.clone().map(|_| Verdict::Protect(())),
@@ -74,7 +74,6 @@ impl<'a> DryRun<'a> {
 /// A request's body, and its caller as far as the policy shows it.
 struct Offline<'a> {
     body: &'a Bytes,
-    tenants: &'a Tenants,
     identity: Result<Identity, Problem>,
 }
 
@@ -86,20 +85,12 @@ impl Source for Offline<'_> {
         body.parse(request.route, request.head).await
     }
 
-    async fn peek_former(&mut self, request: &Routed<'_>) -> Result<Option<HttpRequest>, Problem> {
-        decode(request.head, self.body).map(Some)
-    }
-
     async fn read(&mut self, request: &Routed<'_>, _: &Admitted) -> Result<HttpRequest, Problem> {
         decode(request.head, self.body)
     }
 
     async fn identify(&mut self, _: &Routed<'_>) -> Result<Identity, Problem> {
         self.identity.clone()
-    }
-
-    fn caller<'a>(&'a self, head: &'a Parts, identity: Identified<'a>) -> Caller<'a> {
-        Caller::Client { head, tenants: self.tenants, identity }
     }
 }
 

@@ -25,7 +25,7 @@ use super::exchange::{UpstreamBody, UpstreamResponse};
 use super::headers::{self, Attempt, ProtectionHeaders};
 use super::pipeline::response_options;
 use super::prepare::{
-    Admitted, Forwarding, Identified, Mode, Prepared, Records, Request, Source, Verdict,
+    Admitted, Forwarding, Mode, Owner, Prepared, Records, Request, Source, Verdict,
 };
 use super::request::key_receipt;
 use super::response::render;
@@ -110,7 +110,8 @@ impl Incoming {
         deadline: Instant,
     ) -> Result<Verdict<Box<Prepared>>, Problem> {
         let route = self.route(policy);
-        Ok(self.request(policy, &route, deadline).prepare(Records { policy, store }).await?)
+        let records = Records { policy, store, owner: Owner::Named(self.caller()) };
+        Ok(self.request(policy, &route, deadline).prepare(records).await?)
     }
 
     /// Only finds the request's record. Returns `None` if the request would pass.
@@ -121,7 +122,7 @@ impl Incoming {
         deadline: Instant,
     ) -> Result<Option<Located>, Problem> {
         let route = self.route(policy);
-        let records = Records { policy, store };
+        let records = Records { policy, store, owner: Owner::Named(self.caller()) };
         let mut request = self.request(policy, &route, deadline);
         match request.admit(Some(records)).await? {
             Verdict::Protect(admitted) => request.locate(records, &admitted).await.map(Some),
@@ -167,6 +168,10 @@ impl Incoming {
     /// Whether the application has not authenticated the caller of a protected request.
     pub(crate) fn is_unverified(&self, route: &RouteMatch<'_>) -> bool {
         self.caller.is_none() && route.is_unverified(ANONYMOUS_CREDENTIAL)
+    }
+
+    fn caller(&self) -> Caller<'_> {
+        Caller::Application { service: &self.service, user: self.caller.as_deref() }
     }
 
     fn decode(&self) -> Result<HttpRequest, Problem> {
@@ -216,16 +221,12 @@ impl Source for Arc<Incoming> {
         Ok(self.service.clone())
     }
 
-    fn admit(&self, request: &Routed<'_>, service: &Identity) -> Result<(), Problem> {
+    fn check_caller(&self, request: &Routed<'_>, _: &Identity) -> Result<(), Problem> {
         // A previous key scheme may accept a user that the active one rejects.
         if !request.policy.previous.is_empty() {
             return Ok(());
         }
-        self.caller(request.head, Ok(service)).identify(request.route).map(drop)
-    }
-
-    fn caller<'a>(&'a self, _: &'a request::Parts, _: Identified<'a>) -> Caller<'a> {
-        Caller::Application { service: &self.service, user: self.caller.as_deref() }
+        self.caller().identify(request.route).map(drop)
     }
 }
 

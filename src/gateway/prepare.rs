@@ -1,8 +1,7 @@
 //! The one way from a request to its claim.
 //!
 //! [`Request::prepare`] has the phases, and ends with "pass", "reject" or a claim that is ready to
-//! submit. An entry point supplies only a [`Source`], which has the body and the caller, and its
-//! [`Mode`]:
+//! submit. An entry point supplies its [`Mode`], and a [`Source`] for the body and the caller:
 //!
 //! | Entry point | Body | Caller |
 //! |---|---|---|
@@ -12,7 +11,8 @@
 //! | Middleware (`embedded`) | Part of the call | Named by the application |
 //! | `policy explain` (`dry_run`) | An argument | Identified without a server |
 //!
-//! The last one has no cluster, and so stops after the first phase.
+//! Two of them also stop early. `policy explain` has no cluster, and ends after the first phase.
+//! Middleware runs two phases for each path that a request may have, to choose among their records.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,7 +22,7 @@ use protocol::execution::CLAIM_TIMEOUT;
 use protocol::{RecordName, RequestDigest, Scope};
 
 use super::decision::{BodyFacts, Decision, EntryPoint, Facts, Pass, Routed, decide};
-use crate::auth::tenant::Identity;
+use crate::auth::tenant::{Identity, Tenants};
 use crate::claim::{ClaimBuilder, PreparedClaim};
 use crate::config::{self, RouteMatch};
 use crate::net::offload;
@@ -42,7 +42,7 @@ pub(super) struct Request<'a, S> {
     pub(super) routed: Routed<'a>,
     mode: Mode,
     pub(super) source: S,
-    /// What is known so far. A request that is prepared again keeps these, and so is neither
+    /// What is known so far. A duplicate that has waited keeps these, and so is neither
     /// authenticated nor rate limited twice.
     pub(super) facts: Facts,
     /// Whether the request is served again, because its first claim has met a newer policy, a
@@ -56,8 +56,11 @@ pub(super) trait Source {
     /// Reads `extent` of the body. The request may still pass, and must then have all of it.
     async fn peek(&mut self, request: &Routed<'_>, extent: Extent) -> Result<BodyFacts, Problem>;
 
-    /// Likewise reads as much as the previous key schemes do. `None` if they have no record of it.
-    async fn peek_former(&mut self, request: &Routed<'_>) -> Result<Option<HttpRequest>, Problem>;
+    /// Likewise reads as much as the previous key schemes do. Returns `None` if that shows no key.
+    /// Only the gateway and middleware are asked for this.
+    async fn peek_former(&mut self, _request: &Routed<'_>) -> Result<Option<HttpRequest>, Problem> {
+        Ok(None)
+    }
 
     /// Reads and decodes the whole body of a protected request.
     async fn read(&mut self, request: &Routed<'_>, of: &Admitted) -> Result<HttpRequest, Problem>;
@@ -65,17 +68,11 @@ pub(super) trait Source {
     /// Authenticates the request.
     async fn identify(&mut self, request: &Routed<'_>) -> Result<Identity, Problem>;
 
-    /// Whether that identity may send a protected request.
-    fn admit(&self, _request: &Routed<'_>, _identity: &Identity) -> Result<(), Problem> {
+    /// Refuses a protected request of that identity, for example by its rate limit.
+    fn check_caller(&self, _request: &Routed<'_>, _identity: &Identity) -> Result<(), Problem> {
         Ok(())
     }
-
-    /// The caller whose records are searched.
-    fn caller<'a>(&'a self, head: &'a Parts, identity: Identified<'a>) -> Caller<'a>;
 }
-
-/// The result of [`Source::identify`].
-pub(super) type Identified<'a> = Result<&'a Identity, &'a Problem>;
 
 /// What the claim is for.
 #[derive(Clone)]
@@ -96,11 +93,21 @@ pub(super) enum Mode {
     },
 }
 
-/// The active policy, and the store of the records.
+/// Where the record of a request is searched.
 #[derive(Clone, Copy)]
 pub(super) struct Records<'a> {
     pub(super) policy: &'a Arc<ClusterPolicy>,
     pub(super) store: &'a Store,
+    pub(super) owner: Owner<'a>,
+}
+
+/// Whose records those are.
+#[derive(Clone, Copy)]
+pub(super) enum Owner<'a> {
+    /// The client, whom each previous key scheme authenticates in its own way.
+    Client(&'a Tenants),
+    /// The caller that middleware has named.
+    Named(Caller<'a>),
 }
 
 /// What happens to a request that is not rejected.
@@ -113,7 +120,7 @@ pub(crate) enum Verdict<T> {
 pub(super) struct Admitted {
     pub(super) caller: Identity,
     /// Whether the active policy would pass it, so that only an existing record may decide it.
-    pub(super) is_former: bool,
+    pub(super) only_existing: bool,
 }
 
 /// A claim, and what its holder needs to run the request.
@@ -161,7 +168,8 @@ impl<'a, S: Source> Request<'a, S> {
         Self { routed, mode, source, facts: Facts::default(), is_retry: false }
     }
 
-    /// Passes or rejects the request, or builds its claim. Nothing is written.
+    /// Passes or rejects the request, or builds its claim. No record is written, but the source
+    /// may count the request and reserve its resources.
     pub(super) async fn prepare(
         &mut self,
         records: Records<'_>,
@@ -176,7 +184,11 @@ impl<'a, S: Source> Request<'a, S> {
         // The rest is boxed, so that a request that passes does not carry its state.
         Box::pin(async move {
             let origin = Origin::of(&self.routed.head.headers);
-            request_log::note_request_id(&origin.request_id.0);
+            // The log of a middleware's call does not know the key yet, and so could not hide an ID
+            // that equals it.
+            if matches!(self.mode, Mode::Gateway) {
+                request_log::note_request_id(&origin.request_id.0);
+            }
 
             let located = self.locate(records, &admitted).await;
             let located = located.map_err(failed(Phase::Locate))?;
@@ -209,13 +221,13 @@ impl<'a, S: Source> Request<'a, S> {
                 }
                 Decision::NeedCaller => {
                     let identity = self.source.identify(&request).await?;
-                    self.source.admit(&request, &identity)?;
+                    self.source.check_caller(&request, &identity)?;
                     self.facts.caller = Some(identity);
                 }
                 Decision::Protect { caller, is_former } => {
                     // A stored request may also have its record under the active policy's name.
-                    let is_former = is_former && !matches!(self.mode, Mode::Resend { .. });
-                    return Ok(Verdict::Protect(Admitted { caller, is_former }));
+                    let only_existing = is_former && !matches!(self.mode, Mode::Resend { .. });
+                    return Ok(Verdict::Protect(Admitted { caller, only_existing }));
                 }
                 Decision::Pass(_) if self.needs_former() => return Err(ServeAgain.into()),
                 Decision::Pass(pass) => return Ok(Verdict::Pass(pass)),
@@ -228,23 +240,22 @@ impl<'a, S: Source> Request<'a, S> {
     /// did.
     async fn has_former_record(&mut self, records: Option<Records<'_>>) -> Result<bool, Problem> {
         let Some(records) = records else { return Ok(false) };
-        // The request comes from its record, and is sent only if it leads back there.
-        if matches!(self.mode, Mode::Resend { .. }) {
-            return Ok(true);
-        }
-
-        let found = async {
-            let Some(request) = self.source.peek_former(&self.routed).await? else {
-                return Ok(false);
-            };
-            let identity = self.source.identify(&self.routed).await;
-            let search = self.search(records, identity.as_ref());
-            Ok(search.locate_if(false, Subject::Request(request.into())).await?.is_some())
-        };
-        match found.await {
-            // Shadow mode has copied a body that enforcement might never have read.
-            Err(_) if matches!(self.mode, Mode::Shadow) => Ok(false),
-            found => found,
+        match self.mode {
+            // The request comes from its record, and is sent only if it leads back there.
+            Mode::Resend { .. } => Ok(true),
+            // Enforcement might neither authenticate nor read it, so no failure is a rejection.
+            Mode::Shadow => {
+                let Ok(caller) = self.source.identify(&self.routed).await else { return Ok(false) };
+                Ok(self.locate(records, &Admitted { caller, only_existing: true }).await.is_ok())
+            }
+            Mode::Gateway | Mode::Middleware { .. } => {
+                let Some(request) = self.source.peek_former(&self.routed).await? else {
+                    return Ok(false);
+                };
+                let identity = self.source.identify(&self.routed).await;
+                let search = self.search(records, identity.as_ref());
+                Ok(search.locate_if(false, Subject::Request(request.into())).await?.is_some())
+            }
         }
     }
 
@@ -256,9 +267,9 @@ impl<'a, S: Source> Request<'a, S> {
     ) -> Result<Located, Problem> {
         let subject = Subject::Request(self.source.read(&self.routed, admitted).await?.into());
         let search = self.search(records, Ok(&admitted.caller));
-        let located = search.locate_if(!admitted.is_former, subject).await?;
+        let located = search.locate_if(!admitted.only_existing, subject).await?;
 
-        // Without a former record, that record has just ended.
+        // The former record that has led here may have ended since.
         let located = located.filter(|it| it.is_former || !self.needs_former());
         let mut located = located.ok_or(ServeAgain)?;
 
@@ -317,12 +328,24 @@ impl<'a, S: Source> Request<'a, S> {
         .await
     }
 
-    fn search<'s>(&'s self, records: Records<'s>, identity: Identified<'s>) -> Search<'s> {
+    fn search<'s>(
+        &self,
+        records: Records<'s>,
+        identity: Result<&'s Identity, &'s Problem>,
+    ) -> Search<'s>
+    where
+        'a: 's,
+    {
         let is_shadow = matches!(self.mode, Mode::Shadow);
         Search {
             policy: records.policy,
             store: records.store,
-            caller: self.source.caller(self.routed.head, identity),
+            caller: match records.owner {
+                Owner::Client(tenants) => {
+                    Caller::Client { head: self.routed.head, tenants, identity }
+                }
+                Owner::Named(caller) => caller,
+            },
             mode: if is_shadow { config::Mode::Shadow } else { config::Mode::Enforce },
             // An observed request is not served again if its former record turns out to be gone.
             is_linearizable: self.is_retry || is_shadow,

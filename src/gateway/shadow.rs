@@ -31,9 +31,8 @@ pub(super) use self::verdict::register_metrics;
 use super::Gateway;
 use super::decision::{BodyFacts, Reason, Routed};
 use super::headers::{IGNORED, STATUS};
-use super::prepare::{self, Admitted, Identified, Mode, Prepared, Request, Source};
+use super::prepare::{self, Admitted, Mode, Prepared, Request, Source};
 use super::store_policy::StorePolicy;
-use crate::admission::BodyMemory;
 use crate::advice::{Advisor, declared_length};
 use crate::auth::tenant::Identity;
 use crate::claim::PreparedClaim;
@@ -47,7 +46,7 @@ use crate::protocols::Extent;
 use crate::protocols::grpc::{self, RequestStream};
 use crate::request::details::Origin;
 use crate::request::input::HttpRequest;
-use crate::request::naming::{Caller, Located, NamedRecord, Subject};
+use crate::request::naming::{Located, NamedRecord, Subject};
 use crate::request::redirect::follower;
 use crate::store::Store;
 
@@ -281,7 +280,7 @@ impl<'a> Observer<'a> {
         let records = self.gateway.records();
         let named = async {
             let caller = request.source.identify(&request.routed).await?;
-            let admitted = Admitted { caller, is_former: false };
+            let admitted = Admitted { caller, only_existing: false };
             let read = request.source.read(&request.routed, &admitted).await?;
             let policy = Arc::clone(records.policy);
             offload::run(read.content.body.len(), move || {
@@ -298,12 +297,6 @@ impl<'a> Observer<'a> {
         let (mut prepared, store, _) = request.build(records, located, origin, Some(scope)).await?;
         Ok(matches!(claim(&store, &mut prepared).await?.outcome, Outcome::InProgress { .. }))
     }
-
-    async fn decode(&self, memory: &BodyMemory) -> Result<HttpRequest, Problem> {
-        self.unbuffered.clone().map_or(Ok(()), Err)?;
-        let limit = self.gateway.body_limit(self.head, self.route.settings);
-        self.gateway.decode(self.head, &self.body.bytes, limit, memory).await
-    }
 }
 
 impl Source for &Observer<'_> {
@@ -312,24 +305,18 @@ impl Source for &Observer<'_> {
         self.gateway.read_body(self.head, &mut body, &self.route, extent).await
     }
 
-    async fn peek_former(&mut self, _: &Routed<'_>) -> Result<Option<HttpRequest>, Problem> {
-        let memory = self.gateway.memory_before_admission(self.head, &self.route).await;
-        self.decode(&memory).await.map(Some)
-    }
-
     async fn read(&mut self, _: &Routed<'_>, of: &Admitted) -> Result<HttpRequest, Problem> {
+        self.unbuffered.clone().map_or(Ok(()), Err)?;
         let holder = self.gateway.holder(&of.caller, &self.route);
-        self.decode(&self.gateway.shared.resources.memory.for_holder(holder)).await
+        let memory = self.gateway.shared.resources.memory.for_holder(holder);
+        let limit = self.gateway.body_limit(self.head, self.route.settings);
+        self.gateway.decode(self.head, &self.body.bytes, limit, &memory).await
     }
 
     /// Enforcement might not authenticate the request, so its credential may be ambiguous.
     async fn identify(&mut self, _: &Routed<'_>) -> Result<Identity, Problem> {
         validate::check_protected(self.head)?;
         self.gateway.identity(self.head, &self.route).await
-    }
-
-    fn caller<'a>(&'a self, head: &'a Parts, identity: Identified<'a>) -> Caller<'a> {
-        Caller::Client { head, tenants: &self.gateway.shared.tenants, identity }
     }
 }
 

@@ -67,6 +67,28 @@ fn access_log_describes_requests_without_keys_bodies_or_credentials() {
 }
 
 #[test]
+fn access_log_hides_the_key_in_the_request_id_of_a_refused_middleware_request() {
+    run(async {
+        let upstream = Upstream::start().await;
+        let mut cluster = Setup::single(policy(&["a"], ""), upstream.address).prepare();
+        cluster.start(0, &["--access-log", "--log-level=error"]);
+        cluster.ready().await;
+
+        // Middleware omits a body that exceeds its limit.
+        let request = json!({
+            "caller": "alice", "attempt": "1", "method": "POST", "target": "/orders",
+            "headers": [["idempotency-key", "private-key"], ["x-request-id", "private-key"]],
+        });
+        let decision = claims(cluster.api(0), "a", "/v1/claims/http", &request).await.unwrap();
+        assert_eq!(decision.json()["response"]["status"], 413);
+
+        assert_eq!(cluster.stop(0).await, Some(0));
+        assert_eq!(events(&cluster, 0, "path", "/v1/claims/http").len(), 1);
+        assert_nothing_confidential(&cluster.log(0));
+    });
+}
+
+#[test]
 fn graceful_shutdown_logs_no_error() {
     run(async {
         let upstream = Upstream::start().await;
