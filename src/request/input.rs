@@ -1,6 +1,6 @@
 //! The content of a claim, retained until the claim is decided.
 //!
-//! It is needed to [`compare`] the request with a stored one.
+//! It is needed to [`compare`](compare()) the request with a stored one.
 
 mod binding;
 mod compare;

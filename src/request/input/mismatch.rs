@@ -5,7 +5,7 @@ use crate::problem::{Code, OTHER_CREDENTIAL, Problem};
 use crate::request::context::Differences;
 use crate::telemetry::log_limit::LogLimit;
 
-/// The reason that [`compare`](super::compare) has found.
+/// The reason that [`compare`](super::compare()) has found.
 pub(crate) enum Mismatch {
     Operation,
     /// The stored request came with another credential, so the two cannot be compared.
