@@ -189,7 +189,8 @@ impl Gateway {
         route: Context<'_>,
         pass: Pass,
     ) -> Response {
-        let (Context { matched, client, message }, operation) = (route, route.matched.settings);
+        let Context { matched, client, message } = route;
+        let operation = matched.settings;
         let running = &self.shared.resources.running_calls;
         if message.cancelled_call().is_some_and(|id| running.contains(&head.headers, id)) {
             return StatusCode::ACCEPTED.into_response();

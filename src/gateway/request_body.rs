@@ -125,7 +125,8 @@ impl Gateway {
                 false => 0,
             };
             let request = HttpRequest::of_head(head);
-            let (body, reservation) = (body.clone(), memory.for_request_body(0));
+            let body = body.clone();
+            let reservation = memory.for_request_body(0);
             offload::run(bytes, move || {
                 let content = Content::held(&request.headers, &body, limit, reservation)?;
                 Ok(HttpRequest { content, ..request })

@@ -123,12 +123,12 @@ impl Gateway {
             self.check_operation(&route, generation, version).await?;
         }
         let verdict = request.prepare(self.records()).await.map_err(Problem::from)?;
-        let (Verdict::Protect(prepared), Some(reserved)) = (verdict, request.source.reserved)
-        else {
+        let Verdict::Protect(prepared) = verdict else {
             return Err(Refusal::ForNow(Obstacle::Rerouted));
         };
 
-        let Reserved { body, slot, memory, response } = reserved;
+        let Reserved { body, slot, memory, response } =
+            request.source.reserved.expect("a claim needs the body");
         let tenant = Arc::clone(&prepared.caller.tenant);
         let context = Context::without_client(&route, &original.client);
         let mut job = self.job(&Arc::new(head.clone()), body, context, prepared, memory).await;

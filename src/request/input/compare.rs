@@ -41,8 +41,8 @@
 //!
 //! A stored digest carries its rules, and the request is fingerprinted again under those. The same
 //! cures another spelling of the path, and `?ids=1,2` against `?ids=1%2C2`. The claim keeps its own
-//! context, which the shard compares next. *Prevents:* a client is told to use a new key for a
-//! request that has run.
+//! context, which the shard compares next. *Prevents:* a retry gets `key-reused`, and its
+//! client pays again under a new key.
 //!
 //! # A key that is used again
 //!

@@ -79,7 +79,8 @@ const HEADS: [(bool, &[(&str, &str)]); 7] = [
 ];
 
 fn new_request(target: &str, (is_known, more): (bool, &[(&str, &str)]), body: Body) -> Request {
-    let (key, fill) = (fresh_key(), "x".repeat(BODY_BYTES_MAX));
+    let key = fresh_key();
+    let fill = "x".repeat(BODY_BYTES_MAX);
     let mut headers = vec![("content-type".to_owned(), body.0.to_owned())];
     headers.extend(is_known.then(|| ("authorization".into(), format!("Bearer {}", api_key("a")))));
     headers.extend(more.iter().map(|&(name, value)| (name.into(), value.replace("KEY", &key))));

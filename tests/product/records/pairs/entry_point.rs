@@ -91,7 +91,8 @@ impl EntryPoint {
 
     /// Sends a request until the node decides it.
     pub(super) async fn send(self, node: &mut Node, draft: &Draft, key: &str) -> Attempt {
-        let (request, deadline) = (draft.with_key(key), Instant::now() + Duration::from_secs(30));
+        let request = draft.with_key(key);
+        let deadline = Instant::now() + Duration::from_secs(30);
         node.upstream.sign_in(draft.user());
         loop {
             let attempt = match self {
