@@ -98,8 +98,11 @@ pub const CALLER_TAGS: u16 = 21;
 /// Adds `{random}` in the URL of a lookup, and details that mark a reference such as `1003.0`.
 pub const SAFER_MISSES: u16 = 22;
 
+/// Adds the second table of names, and claims that succeed a released request in another context.
+pub const SUCCESSORS: u16 = 23;
+
 /// The newest version that this release supports. It is also its wire version.
-pub const SUPPORTED: u16 = SAFER_MISSES;
+pub const SUPPORTED: u16 = SUCCESSORS;
 
 /// Refuses a peer whose newest `version` is below the window. Both sides log the error.
 pub(crate) fn require_window(version: u16) -> Result<(), String> {

@@ -28,9 +28,11 @@
 //!   *Prevents:* a later request continues an abandoned journal, which is never pruned.
 
 mod respelled;
+mod succession;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::succession::Tie;
 use super::RequestDigest;
 use super::command::Claim;
 use super::record::{Generation, Record, State};
@@ -211,8 +213,11 @@ impl Lineage {
     }
 
     /// The released request that has the fingerprint of `claim`, if it has another
-    /// [context](RequestDigest::context).
-    pub(crate) fn in_other_context(&self, claim: &Claim) -> Option<&RequestDigest> {
+    /// [context](RequestDigest::context) and the claim does not succeed the attempt `latest`.
+    pub(crate) fn in_other_context(&self, claim: &Claim, latest: Fence) -> Option<&RequestDigest> {
+        if claim.print.predecessor() == Some(latest) {
+            return None;
+        }
         let released = self.released.iter().filter(|it| it.operation == claim.operation);
         released.map(|it| &it.digest).find(|it| it.differs_only_in_context(&claim.print))
     }

@@ -121,6 +121,12 @@ impl Next {
     pub const fn actor(&self) -> Actor {
         self.reason.actor()
     }
+
+    /// Whether an attempt, a late response or a lookup may still free the key without a person. A
+    /// request with another context must then not be told to stop.
+    pub fn is_pending(&self) -> bool {
+        self.retry == Retry::Later || self.reason == Reason::Lookup
+    }
 }
 
 /// The arguments of [`next`].

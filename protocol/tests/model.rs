@@ -18,6 +18,8 @@ mod model;
 mod quarantine;
 #[path = "model/report.rs"]
 mod report;
+#[path = "model/succession.rs"]
+mod succession;
 #[path = "model/withdrawal.rs"]
 mod withdrawal;
 

@@ -147,6 +147,18 @@ fn normalized_digest_survives_every_encoding() {
 }
 
 #[test]
+fn predecessor_survives_every_encoding() {
+    let mut claim = claim();
+    claim.print = claim.print.succeeding(protocol::Fence::new(0, 7));
+    let entry = entry(Command::Claim(claim));
+
+    assert_eq!(version_for(&entry), 23);
+    for encoding in [Encoding::Envelope, Encoding::Compact] {
+        assert_eq!(LogEntry::decode(&entry.encode_as(encoding)).unwrap(), entry);
+    }
+}
+
+#[test]
 fn context_survives_every_encoding() {
     for normalized in [None, Some([9; 32])] {
         let mut claim = claim();

@@ -72,11 +72,11 @@ impl Request {
     pub(super) fn compact(self) -> Option<CompactRequest> {
         let Self { token, holder, print, terms, lease, operation, search_terms } = self;
         let RecordPolicy { retention, on_unknown, max_execution, expires_unknown } = terms;
-        if print.fingerprint.version != FINGERPRINT_VERSION {
+        if print.fingerprint.version != FINGERPRINT_VERSION || print.predecessor().is_some() {
             return None;
         }
 
-        let Notes { rules, outline, details, escapes, context } =
+        let Notes { rules, outline, details, escapes, context, predecessor: _ } =
             print.notes.as_deref().cloned().unwrap_or_default();
         Some(CompactRequest {
             token,
@@ -112,7 +112,8 @@ impl CompactRequest {
         let Self { token, outline, rules, expires_unknown, search_terms, escapes, .. } = self;
         let fingerprint = Fingerprint { version: FINGERPRINT_VERSION, digest: self.fingerprint };
         let details = self.details.into_vec();
-        let notes = Notes { rules, outline, details, escapes, context: self.context.into_vec() };
+        let context = self.context.into_vec();
+        let notes = Notes { rules, outline, details, escapes, context, predecessor: None };
         let terms = RecordPolicy {
             retention: match self.retention {
                 FOREVER => Retention::Forever,

@@ -17,11 +17,11 @@ pub(super) fn claim(context: &Context, row: Row<'_>, claim: &Claim) -> Decision 
         Row::Released(generation, _) if let Some(stored) = generation.respelled_by(claim) => {
             Decision::keep(Outcome::Reused { stored: Box::new(stored) })
         }
-        Row::Released(Generation { lineage: Some(lineage), .. }, _)
+        Row::Released(Generation { lineage: Some(lineage), fence, .. }, _)
             if let Some(stored) = lineage
                 .incomparable_with(claim)
                 .or_else(|| lineage.rejection_against(claim))
-                .or_else(|| lineage.in_other_context(claim))
+                .or_else(|| lineage.in_other_context(claim, *fence))
                 .or_else(|| lineage.of_other_caller(claim)) =>
         {
             Decision::keep(Outcome::Reused { stored: Box::new(stored.clone()) })

@@ -13,6 +13,7 @@ use super::body::CanonicalBody;
 use super::outline::{Outline, OutlineKey};
 use super::rules::Rules;
 use super::{Fingerprint, RequestParts};
+use crate::lease::Fence;
 
 /// The size limit of [`RequestDigest::details`].
 pub const DETAILS_BYTES_MAX: usize = 4096;
@@ -46,6 +47,9 @@ pub(crate) struct Notes {
     /// Encoded like `escapes`; see [`context`].
     #[serde(skip)]
     pub(crate) context: Vec<u8>,
+    /// Only in a claim; see [`RequestDigest::succeeding`].
+    #[serde(skip)]
+    pub(crate) predecessor: Option<Fence>,
 }
 
 /// The details exceed [`DETAILS_BYTES_MAX`].
@@ -55,13 +59,21 @@ pub struct DetailsTooLarge;
 
 impl Notes {
     const fn new(rules: Rules, outline: Outline) -> Self {
-        Self { rules, outline, details: Vec::new(), escapes: None, context: Vec::new() }
+        Self {
+            rules,
+            outline,
+            details: Vec::new(),
+            escapes: None,
+            context: Vec::new(),
+            predecessor: None,
+        }
     }
 
     fn is_default(&self) -> bool {
         self.details.is_empty()
             && self.escapes.is_none()
             && self.context.is_empty()
+            && self.predecessor.is_none()
             && self.outline.bytes() == 0
             && self.rules.are_default()
     }

@@ -421,7 +421,7 @@ async fn cluster_status_shows_the_view_of_the_queried_node() {
             "shards": [shard(0, Value::Null, Value::Null), shard(1, json!(2), json!("us"))],
             "clock": { "trusted": true, "offset_ms": -3 },
             "network": { "round_trips": [], "troubled_links": [] },
-            "feature_version": { "active": 22, "supported": 22, "waiting_for": [] },
+            "feature_version": { "active": 23, "supported": 23, "waiting_for": [] },
         })
     );
 }

@@ -103,6 +103,17 @@ fn context_is_pinned() {
     assert_eq!(compact.len(), released.encode_as(Encoding::Compact).len() + section.len());
 }
 
+#[test]
+fn predecessor_is_pinned() {
+    let mut digest = completed(packed(&json(b"{}"))).generation().unwrap().print.clone();
+    digest.set_context(vec![9, 9]);
+    let fence = protocol::Fence::new(0, 7);
+
+    let mut expected = [codec::encode(0, &digest), codec::encode(0, &fence)[1..].to_vec()].concat();
+    assert_eq!(std::mem::replace(&mut expected[34], 4), 3);
+    assert_eq!(codec::encode(0, &digest.succeeding(fence)), expected);
+}
+
 /// Expands a seed with a linear congruential generator. The output must never change.
 pub(crate) fn bytes(seed: u16) -> Vec<u8> {
     let mut state = u32::from(seed);

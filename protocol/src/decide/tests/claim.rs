@@ -5,6 +5,7 @@ use super::*;
 use crate::cause::Cause;
 use crate::journal::fixtures::*;
 use crate::journal::{Access, Journal, JournalClaim};
+use crate::lineage::Tie;
 
 fn outcome(generation: &Generation, claim: Claim) -> Outcome {
     decided(generation, &Command::Claim(claim)).outcome
@@ -165,4 +166,29 @@ fn other_context_is_rejected_in_every_state_and_an_empty_one_in_none() {
         assert!(!is_reused(generation, b"acme") && !is_reused(generation, b""), "{generation:?}");
     }
     assert!(!is_reused(&plain(completed(201)), b"globex"));
+
+    for generation in live.iter().chain([&in_context(QUEUED, true)]) {
+        let mut successor = retry();
+        successor.print.set_context(b"globex".to_vec());
+        successor.print = successor.print.succeeding(generation.fence);
+        let is_reused = matches!(outcome(generation, successor), Outcome::Reused { .. });
+        assert_eq!(is_reused, generation.release.is_none(), "{generation:?}");
+    }
+}
+
+#[test]
+fn journal_and_restore_tie_a_released_key_even_without_its_derived_key() {
+    let tie = |generation: Generation, handover| {
+        let Record::Live(freed) = generation.handed_over(handover).freed(&CONTEXT) else {
+            panic!("the request is forgotten")
+        };
+        freed.tie(&freed.print, freed.operation.as_deref())
+    };
+    let mut held_again = held();
+    held_again.lineage = plain(QUEUED).handed_over(Handover::SameKey).lineage;
+
+    assert_eq!(tie(plain(QUEUED), Handover::SameKey), Some(Tie::Key));
+    assert_eq!(tie(plain(QUEUED), Handover::NewKey), None);
+    assert_eq!(tie(resuming(QUEUED, unpinned()), Handover::NewKey), Some(Tie::Journal));
+    assert_eq!(tie(held_again, Handover::NewKey), Some(Tie::Restore));
 }

@@ -8,8 +8,9 @@
 //!
 //! - A claim whose context differs from that of the key's request is rejected. *Prevents:* it gets
 //!   that request's response or takes it over, and never runs itself.
-//! - So is a claim whose context differs from that of a released request with its fingerprint.
-//!   *Prevents:* it continues that request's journal, or repeats it under a new derived key.
+//! - So is a claim whose context differs from that of a released request with its fingerprint,
+//!   unless it [succeeds](RequestDigest::succeeding) that request. *Prevents:* it continues that
+//!   request's journal, or repeats it under a new derived key.
 //! - An empty context matches every other. *Prevents:* the retries of workers, of imports and of
 //!   requests from before feature version 18 are refused.
 //!
@@ -19,6 +20,7 @@
 use std::sync::Arc;
 
 use super::RequestDigest;
+use crate::lease::Fence;
 
 impl RequestDigest {
     /// The encoded context, which is empty if it is not known.
@@ -32,6 +34,20 @@ impl RequestDigest {
             Arc::make_mut(self.notes.get_or_insert_default()).context = context;
             self.notes.take_if(|notes| notes.is_default());
         }
+    }
+
+    /// The digest of a claim that may have the released key in spite of another context, while
+    /// `fence` is the record's. Its sender must have checked the record's
+    /// [ties](crate::lineage::Tie). Needs feature version 23.
+    #[must_use]
+    pub fn succeeding(mut self, fence: Fence) -> Self {
+        Arc::make_mut(self.notes.get_or_insert_default()).predecessor = Some(fence);
+        self
+    }
+
+    /// See [`Self::succeeding`].
+    pub fn predecessor(&self) -> Option<Fence> {
+        self.notes.as_ref()?.predecessor
     }
 
     /// Whether only its context tells this request from `other`.

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Notes, RequestDigest};
 use crate::envelope;
+use crate::lease::Fence;
 
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -94,6 +95,9 @@ impl RequestDigest {
         if self.escapes().is_some_and(|escapes| !escapes.ruled_out.is_empty()) {
             kept.escapes_mut().ruled_out.clear();
         }
+        if let Some(notes) = kept.notes.as_mut().filter(|notes| notes.predecessor.is_some()) {
+            Arc::make_mut(notes).predecessor = None;
+        }
         kept
     }
 }
@@ -113,6 +117,12 @@ enum Form<'a> {
         Option<Cow<'a, Escapes>>,
         #[serde(serialize_with = "crate::envelope::since::<18, _, _>")] Cow<'a, [u8]>,
     ),
+    WithPredecessor(
+        Cow<'a, Notes>,
+        Option<Cow<'a, Escapes>>,
+        Cow<'a, [u8]>,
+        #[serde(serialize_with = "crate::envelope::since::<23, _, _>")] Fence,
+    ),
 }
 
 pub(super) fn serialize<S: Serializer>(
@@ -121,6 +131,12 @@ pub(super) fn serialize<S: Serializer>(
 ) -> Result<S::Ok, S::Error> {
     let form = match notes.as_deref() {
         None => Form::Default,
+        Some(notes @ Notes { predecessor: Some(fence), .. }) => Form::WithPredecessor(
+            Cow::Borrowed(notes),
+            notes.escapes.as_ref().map(Cow::Borrowed),
+            Cow::Borrowed(&notes.context),
+            *fence,
+        ),
         Some(notes) if !notes.context.is_empty() => Form::WithContext(
             Cow::Borrowed(notes),
             notes.escapes.as_ref().map(Cow::Borrowed),
@@ -146,6 +162,12 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(
         Form::WithContext(notes, escapes, context) => Some(Arc::new(Notes {
             escapes: escapes.map(Cow::into_owned),
             context: context.into_owned(),
+            ..notes.into_owned()
+        })),
+        Form::WithPredecessor(notes, escapes, context, fence) => Some(Arc::new(Notes {
+            escapes: escapes.map(Cow::into_owned),
+            context: context.into_owned(),
+            predecessor: Some(fence),
             ..notes.into_owned()
         })),
     })
