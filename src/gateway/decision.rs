@@ -24,7 +24,7 @@ use crate::net::listener::validate;
 use crate::problem::Problem;
 use crate::protocols::{Extent, Message, Role};
 use crate::request::field_key::UnreadKey;
-use crate::request::naming::key::header_key;
+use crate::request::naming::key::{brings_key, header_key};
 use crate::schemes::ClusterPolicy;
 use crate::stats::traffic::OperationTraffic;
 
@@ -200,7 +200,12 @@ impl Facts {
 }
 
 impl Pass {
-    /// Whether the response tells the client that its key had no effect.
+    /// Whether the response tells the client that its key had no effect, so that it does not retry.
+    pub(crate) fn tells_ignored(self, headers: &HeaderMap, operation: &OperationSettings) -> bool {
+        self.ignores_key() || (self.reason == Reason::Observed && brings_key(headers, operation))
+    }
+
+    /// Whether the request has a key that enforcement would ignore too.
     pub(crate) fn ignores_key(self) -> bool {
         self.has_ignored_header || self.has_unreadable_key
     }

@@ -259,7 +259,8 @@ pub(crate) fn pass(
     pass.count(sent, operation, traffic, advisor);
     // Middleware does not report the response to such a request.
     drop(traffic.unprotected(pass.is_exposed(operation)));
-    HeaderMap::from_iter(pass.ignores_key().then_some((headers::STATUS, headers::IGNORED)))
+    let is_ignored = pass.tells_ignored(sent, operation);
+    HeaderMap::from_iter(is_ignored.then_some((headers::STATUS, headers::IGNORED)))
 }
 
 /// The client's response for a completed key.

@@ -54,7 +54,6 @@ use crate::policy::retry::{self, BufferedRequest, Handled};
 use crate::problem::{Code, Problem};
 use crate::protocols::{Message, Recipient, RequestShape, grpc};
 use crate::request::details::Origin;
-use crate::request::naming::key::brings_key;
 use crate::request::redirect::RedirectSource;
 use crate::stats::request_log;
 use crate::stats::traffic::Traffic;
@@ -210,14 +209,9 @@ impl Gateway {
             _ => (body, None),
         };
         let (upstream, caller) = (self.upstream(matched), self.caller(client, None, operation));
-        let (style, ignored) = (operation.style, pass.ignores_key());
-        let has_observed_key =
-            pass.reason == Reason::Observed && brings_key(&head.headers, operation);
-        let mut response =
-            passthrough::pass(upstream, head, body, &caller, style, ignored, watch).await;
-        if has_observed_key {
-            shadow::mark_redirect(&mut response);
-        }
+        let ignored = pass.tells_ignored(&head.headers, operation);
+        let response =
+            passthrough::pass(upstream, head, body, &caller, operation.style, ignored, watch).await;
         unprotected.answer(response.status().as_u16());
         if let Some(advisor) = exposed {
             advisor.answered_unprotected(response.status().as_u16());

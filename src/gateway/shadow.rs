@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::response::Response;
 use http::request::Parts;
 use protocol::command::Grant;
 use protocol::record::OnUnknown;
@@ -30,7 +29,6 @@ use self::verdict::Verdict;
 pub(super) use self::verdict::register_metrics;
 use super::Gateway;
 use super::decision::{BodyFacts, Reason, Routed};
-use super::headers::{IGNORED, STATUS};
 use super::prepare::{self, Admitted, Mode, Prepared, Request, Source};
 use super::store_policy::StorePolicy;
 use crate::advice::{Advisor, declared_length};
@@ -116,14 +114,6 @@ pub(crate) fn observe(
         drop(permit);
     });
     (Body::new(body), Some(OutcomeReporter { reservation: reservation(), outcome }))
-}
-
-/// Clients take a redirect that was neither stored nor marked for a proxy's, as to a sign-in page,
-/// and report an unknown outcome. Other responses stay unmarked, so that clients still retry them.
-pub(super) fn mark_redirect(response: &mut Response) {
-    if matches!(response.status().as_u16(), 301..=303) {
-        response.headers_mut().insert(STATUS, IGNORED);
-    }
 }
 
 impl<'a> Observer<'a> {

@@ -185,19 +185,23 @@ fn routers_answer_counts_as_a_replay_only_for_its_own_spelling() {
 }
 
 #[test]
-fn redirect_says_that_its_key_was_ignored() {
+fn response_says_that_its_key_was_ignored() {
     run(async {
         let upstream = Upstream::start().await;
-        upstream.on("/orders", |_, _| {
-            Response::builder().status(303).header("location", "/paid").body(whole("")).unwrap()
-        });
         let cluster = Setup::single(policy(&["a"], SHADOW), upstream.address).start().await;
 
-        let keyed = Order::new("k").post(cluster.gateway(0)).await;
-        assert_eq!(keyed.status, 303);
-        assert_eq!(keyed.headers["idempotency-status"], "ignored");
-        let keyless = send(cluster.gateway(0), Method::POST, "/orders", &[], "").await.unwrap();
-        assert!(!keyless.headers.contains_key("idempotency-status"), "{keyless:?}");
+        for status in [201, 303, 503, 504] {
+            upstream.on("/orders", move |_, _| {
+                let response = Response::builder().status(status).header("location", "/paid");
+                response.body(whole("")).unwrap()
+            });
+            let keyed = Order::new("k").post(cluster.gateway(0)).await;
+            assert_eq!(keyed.status, status);
+            assert_eq!(keyed.headers["idempotency-status"], "ignored");
+
+            let keyless = send(cluster.gateway(0), Method::POST, "/orders", &[], "").await.unwrap();
+            assert!(!keyless.headers.contains_key("idempotency-status"), "{keyless:?}");
+        }
     });
 }
 
