@@ -7,6 +7,7 @@ pub(crate) mod blocked_key;
 mod builder;
 pub(crate) mod misrouted;
 pub(crate) mod other_operation;
+mod other_sender;
 pub(crate) mod rate_limit;
 pub(crate) mod replay;
 pub(crate) mod review;

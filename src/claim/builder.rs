@@ -14,7 +14,7 @@ use crate::auth::tenant::{Identity, has_long_token, requires_match, shares_with_
 use crate::config::{OperationSettings, RouteMatch};
 use crate::problem::{Code, Problem};
 use crate::recovery::journal::Proof;
-use crate::request::context::Context;
+use crate::request::context::RequestContext;
 use crate::request::details::{Details, NewDetails, Origin, UpstreamKey, own_gateway};
 use crate::request::input::{Binding, ClaimContent, ClaimInput};
 use crate::request::naming::{ForwardedKey, NamedRecord};
@@ -44,7 +44,7 @@ pub(crate) struct ClaimBuilder<'a> {
     lease: Millis,
     terms: RecordPolicy,
     origin: Option<&'a Origin>,
-    context: Option<Context>,
+    context: Option<RequestContext>,
     may_resume: bool,
     proof: Proof<'a>,
 }
@@ -103,7 +103,7 @@ impl<'a> ClaimBuilder<'a> {
     }
 
     /// Sets the context of a client's request. The claim of a worker has none.
-    pub(crate) fn context(self, context: Option<Context>) -> Self {
+    pub(crate) fn context(self, context: Option<RequestContext>) -> Self {
         Self { context, ..self }
     }
 
@@ -256,6 +256,7 @@ impl<'a> ClaimBuilder<'a> {
         let input = input
             .bound_to(binding)
             .in_context(self.context)
+            .with_derived_key(record.has_derived_key())
             .meeting_foreign(record.is_foreign)
             .sharing_with_bound(shares_with_unverified(policy, route, tenant, credential))
             .with_protocol(self.route.settings.protocol())

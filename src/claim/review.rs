@@ -6,6 +6,7 @@
 //! 2. A [router's answer](misrouted) to another spelling of the path is no replay.
 //! 3. Nor is an import without its request, for a caller who must match that request.
 //! 4. A request that differs from its record's may still be a retry. [`compare`] says so.
+//! 5. One with [another sender](other_sender) is told to retry, or runs, if its key allows that.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,7 +14,7 @@ use std::time::Instant;
 use cluster::SubmitError;
 use protocol::{Claim, CommandOutput, Fingerprint, Outcome, RequestDigest, ShardPosition};
 
-use crate::claim::misrouted;
+use crate::claim::{misrouted, other_sender};
 use crate::net::offload;
 use crate::request::input::{ClaimInput, Compared, Conflict, Mismatch, compare};
 use crate::request::redirect::follower;
@@ -55,7 +56,7 @@ pub(crate) fn is_needed(output: &CommandOutput, input: &ClaimInput) -> bool {
         || follower::is_possible(output, input)
 }
 
-/// Applies the four rules to the answer to `claim`.
+/// Applies the five rules to the answer to `claim`.
 ///
 /// # Errors
 ///
@@ -90,6 +91,10 @@ pub(crate) async fn review(
     let own = claim.print.clone();
     Ok(match offload::run(input.bytes(), move || compare(&request, &own, &conflict)).await {
         Compared::Adopt(digest) => Reviewed::Adopt { digest, basis: output.basis },
+        Compared::Refuse(mismatch) if mismatch.is_of_sender() => {
+            Box::pin(other_sender::reconsider(store, claim, input, output, mismatch, deadline))
+                .await?
+        }
         Compared::Refuse(mismatch) => {
             Reviewed::Final(Decided { output, mismatch: Some(Box::new(mismatch)) })
         }

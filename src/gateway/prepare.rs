@@ -29,7 +29,7 @@ use crate::net::offload;
 use crate::problem::{Problem, ServeAgain};
 use crate::protocols::Extent;
 use crate::recovery::journal::Proof;
-use crate::request::context::Collector;
+use crate::request::context::ContextReader;
 use crate::request::details::Origin;
 use crate::request::input::HttpRequest;
 use crate::request::naming::{Caller, ForwardedKey, Located, Search, Subject};
@@ -301,9 +301,10 @@ impl<'a, S: Source> Request<'a, S> {
         origin: Origin,
         keyless: Option<Scope>,
     ) -> Result<(PreparedClaim, Store, Option<ForwardedKey>), Problem> {
-        let Routed { policy, route, head, .. } = self.routed;
-        let collector = Collector { policy, route, record: &record, store: &store };
-        let context = collector.of_request(&head.headers).await?;
+        let Routed { route, head, .. } = self.routed;
+        let reader =
+            ContextReader { policy: records.policy, route, record: &record, store: &store };
+        let context = reader.of_request(&head.headers).await?;
 
         let policy = Arc::clone(records.policy);
         let mode = self.mode.clone();

@@ -43,7 +43,7 @@ use crate::problem::{Code, Problem};
 use crate::protocols::Extent;
 use crate::protocols::grpc::{self, RequestStream};
 use crate::request::details::Origin;
-use crate::request::input::HttpRequest;
+use crate::request::input::{HttpRequest, Mismatch};
 use crate::request::naming::{Located, NamedRecord, Subject};
 use crate::request::redirect::follower;
 use crate::store::Store;
@@ -326,7 +326,11 @@ async fn claim(store: &Store, prepared: &mut PreparedClaim) -> Result<CommandOut
     let PreparedClaim { claim, input } = prepared;
     let decided =
         submit::claim(store, claim, input, ReplayMode::Snapshot, deadline(), &mut false).await?;
-    Ok(decided.output)
+    match decided.mismatch.as_deref() {
+        // Another sender's request does not wait for the key.
+        Some(Mismatch::Pending(left)) => Err(Problem::in_progress(*left)),
+        _ => Ok(decided.output),
+    }
 }
 
 fn deadline() -> std::time::Instant {

@@ -4,16 +4,16 @@
 //! advice and `policy from-openapi` use it to find credentials and accounts. Only whole words
 //! count, so `X-Keyboard` names no key. The tests list the APIs that the words come from.
 //!
-//! A record has no entry for a header that the table lacked when it was stored. A new word would
-//! therefore refuse the retries of live keys, and needs a new format of the stored context.
+//! The words here and the lists of `cookies` and `transit` are table 1, on which stored records
+//! depend. Changes go into a later [`Table`].
 
 mod cookies;
+mod table;
 #[cfg(test)]
 mod tests;
 mod transit;
 
-pub(crate) use self::cookies::{is_routine_cookie, is_session_cookie, is_transit_cookie};
-pub(crate) use self::transit::is_transit_header;
+pub(crate) use self::table::Table;
 
 /// The meaning of a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(crate) enum Role {
     Credential,
     /// It selects the user or the account that the request acts for.
     Account,
-    /// It asks only for a validation.
+    /// It asks only for a validation, or for another action.
     DryRun,
     /// It is computed for each attempt, and may be a secret.
     Signature,
@@ -47,6 +47,10 @@ enum Word {
 impl Role {
     /// The role of the header with this lowercase name.
     pub(crate) fn of_header(name: &str) -> Option<Self> {
+        Table::NEWEST.header_role(name)
+    }
+
+    fn of_header_words(name: &str) -> Option<Self> {
         // These describe a navigation, the previous hop, a transport or the state of a replica.
         let is_exception = name.starts_with("sec-")
             || matches!(
@@ -60,7 +64,7 @@ impl Role {
     }
 
     /// The role of a cookie, apart from what [`is_session_cookie`] knows of certain products.
-    pub(crate) fn of_cookie(name: &str) -> Option<Self> {
+    fn of_cookie(name: &str) -> Option<Self> {
         let mut spaced = String::with_capacity(name.len() + 4);
         let mut follows_lowercase = false;
         for letter in name.chars() {
@@ -74,14 +78,7 @@ impl Role {
     }
 
     fn of_words(name: &str) -> Option<Self> {
-        let words = name.split(|it: char| !it.is_ascii_alphabetic()).filter(|it| !it.is_empty());
-        let mut last = "";
-        let meanings = words.filter_map(|word| {
-            let previous = std::mem::replace(&mut last, word);
-            let without_id = || single(word.strip_suffix("id")?);
-            pair(previous, word).or_else(|| single(word)).or_else(without_id)
-        });
-        match meanings.max()? {
+        match meanings(name).max()? {
             Word::Key | Word::Token => Some(Self::Credential),
             Word::Account => Some(Self::Account),
             Word::DryRun => Some(Self::DryRun),
@@ -90,6 +87,31 @@ impl Role {
             Word::Unrelated => None,
         }
     }
+}
+
+/// Whether a cookie names the caller or its account.
+pub(crate) fn is_session_cookie(name: &str) -> bool {
+    Table::NEWEST.is_session_cookie(name)
+}
+
+/// Whether a cookie is known to identify nobody to the API.
+pub(crate) fn is_routine_cookie(name: &str) -> bool {
+    cookies::is_routine(name) || Table::NEWEST.drops_cookie(name)
+}
+
+/// Whether a lowercase name has a word of credentials, even if another word decides its role.
+pub(crate) fn has_credential_word(name: &str) -> bool {
+    meanings(name).any(|word| matches!(word, Word::Key | Word::Token))
+}
+
+fn meanings(name: &str) -> impl Iterator<Item = Word> {
+    let words = name.split(|it: char| !it.is_ascii_alphabetic()).filter(|it| !it.is_empty());
+    let mut last = "";
+    words.filter_map(move |word| {
+        let previous = std::mem::replace(&mut last, word);
+        let without_id = || single(word.strip_suffix("id")?);
+        pair(previous, word).or_else(|| single(word)).or_else(without_id)
+    })
 }
 
 fn single(word: &str) -> Option<Word> {

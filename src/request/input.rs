@@ -29,7 +29,7 @@ use crate::net::offload;
 use crate::problem::Problem;
 use crate::protocols::effect::router;
 use crate::protocols::{FieldSource, ParsedBody, Protocol, RequestShape};
-use crate::request::context::Context;
+use crate::request::context::{Differences, RequestContext};
 use crate::request::details::Comparison;
 use crate::request::naming::{Framework, PathVariant};
 use crate::request::site::Site;
@@ -44,7 +44,8 @@ pub(crate) struct ClaimInput {
     /// The caller that fingerprints are bound to.
     caller: Option<Binding>,
     /// `None` if it is not compared.
-    context: Option<Context>,
+    context: Option<RequestContext>,
+    has_derived_key: bool,
     /// Whether the key's record may be bound to a credential although this claim is not.
     may_meet_bound: bool,
     /// Whether the key's record is another caller's, and may hide this caller's own.
@@ -109,6 +110,7 @@ impl ClaimInput {
             key,
             caller: None,
             context: None,
+            has_derived_key: false,
             may_meet_bound: false,
             meets_foreign: false,
             requires_match: false,
@@ -127,8 +129,13 @@ impl ClaimInput {
     }
 
     /// Makes the same request count as a different one if its context does not match.
-    pub(crate) fn in_context(self, context: Option<Context>) -> Self {
+    pub(crate) fn in_context(self, context: Option<RequestContext>) -> Self {
         Self { context, ..self }
+    }
+
+    /// Notes whether the API gets another key than the client's.
+    pub(crate) fn with_derived_key(self, has_derived_key: bool) -> Self {
+        Self { has_derived_key, ..self }
     }
 
     /// Notes whether callers whose fingerprints are bound share this claim's key space.
@@ -160,6 +167,10 @@ impl ClaimInput {
         Some((self.routed.as_ref()?, request.path()))
     }
 
+    pub(crate) fn has_derived_key(&self) -> bool {
+        self.has_derived_key
+    }
+
     pub(crate) fn requires_match(&self) -> bool {
         self.requires_match
     }
@@ -175,6 +186,11 @@ impl ClaimInput {
             Some(caller) => !caller.is_of(stored),
             None => is_from_anyone(stored),
         }
+    }
+
+    /// What matters among the differences from the stored request's context, if anything does.
+    fn context_differences(&self, stored: &RequestDigest) -> Option<Differences> {
+        self.context.as_ref()?.differences(&self.request()?.headers, stored.context())
     }
 
     /// The route of an HTTP request, for the log.

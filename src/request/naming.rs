@@ -74,7 +74,7 @@ impl Search<'_> {
     /// cannot be computed or looked up. Also if the caller may have used the key as a guest.
     pub(crate) async fn locate(&self, subject: Subject) -> Result<Located, Problem> {
         let located = self.locate_own(subject).await?;
-        if let Some(guest) = self.guest_without_cookie(&located) {
+        if let Some(guest) = self.former_guest(&located) {
             Box::pin(self.refuse_key_of(&guest, &located)).await?;
         }
         if self.may_outlive_redirect(&located) {

@@ -35,7 +35,7 @@ use crate::config::policy::reserved::CALLER_PREFIX;
 use crate::config::{CallerKind, Isolate, Role, RouteMatch, parse_time};
 use crate::policy::retry::{BufferedRequest, Handled};
 use crate::problem::{Code, Executed, Problem};
-use crate::request::context::Collector;
+use crate::request::context::ContextReader;
 use crate::request::input::{ClaimContent, ClaimInput};
 use crate::request::naming::{Located, Subject};
 use crate::schemes::ClusterPolicy;
@@ -194,9 +194,10 @@ async fn build_import(
     }
     let outline_key = || OutlineKey::new(&store.outline_secret(), &record.name);
     let content = subject.into_content();
-    let collector = Collector { policy, route: &matched, record: &record, store: &store };
+    let reader =
+        ContextReader { policy: &api.policy, route: &matched, record: &record, store: &store };
     let context = match &content {
-        ClaimContent::Request(request) => collector.of_import(&request.headers).await?,
+        ClaimContent::Request(request) => reader.of_import(&request.headers).await?,
         ClaimContent::Payload(_) | ClaimContent::Opaque(_) => None,
     };
     let input =

@@ -4,7 +4,7 @@ use cluster::Quota;
 use http::HeaderName;
 use http::header::AUTHORIZATION;
 
-use super::settings::Passthrough;
+use super::settings::{ForwardTenant, Passthrough};
 use crate::config::operation::callers::CallerKind;
 use crate::config::syntax::section::Section;
 use crate::config::{
@@ -16,6 +16,7 @@ pub(in crate::config) fn check(root: &Section<'_>, policy: &Policy) {
     shared_named_callers(root, policy);
     changing_credentials(root, policy);
     guests_beside_passthrough(root, policy);
+    guests_beside_forward_auth(root, policy);
     api_keys_beside_passthrough(root, policy);
     resumed_callers(root, policy);
     tenants(root, policy);
@@ -119,8 +120,10 @@ fn unnamed_users(root: &Section<'_>, policy: &Policy) {
 }
 
 /// Named callers have separate keys by default, so an explicit `isolate = "tenant"` weakens them.
+/// A route with guests may need it.
 fn shared_named_callers(root: &Section<'_>, policy: &Policy) {
-    let sharing = authenticated(policy).find(|it| it.callers.shares_keys);
+    let sharing = authenticated(policy)
+        .find(|it| it.callers.shares_keys && !policy.auth.needs_shared_keys(&it.callers));
     if let Some(operation) = sharing.filter(|_| policy.auth.names_callers()) {
         let message = format!(
             "{}: with isolate = \"tenant\", the users that a proxy or an endpoint names share \
@@ -176,6 +179,33 @@ fn guests_beside_passthrough(root: &Section<'_>, policy: &Policy) {
             );
             root.findings.error(&root.place("auth"), "anonymous-then-cookie", message);
         }
+    }
+}
+
+/// Likewise for forward auth. A guest's request cannot find the record of the user that it was.
+fn guests_beside_forward_auth(root: &Section<'_>, policy: &Policy) {
+    let Some(forward) = &policy.auth.forward else { return };
+    let users = match &forward.tenant {
+        ForwardTenant::Fixed(tenant) => Some(&**tenant),
+        ForwardTenant::Header(_) => None,
+    };
+    for operation in authenticated(policy).filter(|it| policy.auth.needs_shared_keys(&it.callers)) {
+        if operation.callers.shares_keys && users == operation.callers.anonymous_tenant() {
+            continue;
+        }
+        let sharing = users.map_or_else(String::new, |tenant| {
+            format!(
+                "give the operation tenant = \"{tenant}\" and isolate = \"tenant\", so that its \
+                 users and guests share keys but no responses, or "
+            )
+        });
+        let message = format!(
+            "{}: a user who loses the session cookie would count as a guest with other keys, and \
+             the retry would execute again; {sharing}remove its \"tenant\", or use \
+             credentials = \"rotating\" in [auth.passthrough]",
+            label(operation)
+        );
+        root.findings.error(&root.place("auth"), "anonymous-then-cookie", message);
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::{HeaderName, Uri};
 
 use super::TENANT_PLACEHOLDER;
+use crate::config::operation::callers::Callers;
 
 static API_KEY_HEADER: HeaderName = HeaderName::from_static("x-api-key");
 
@@ -236,6 +237,12 @@ impl AuthSettings {
     /// Whether unknown credentials are left to the API or its auth endpoint.
     pub(crate) fn delegates(&self) -> bool {
         self.passthrough.is_some() || self.forward.is_some()
+    }
+
+    /// Whether a user of forward auth may lose a cookie, and so retry as one of these guests.
+    pub(crate) fn needs_shared_keys(&self, callers: &Callers) -> bool {
+        let mut sources = self.forward.iter().flat_map(|forward| &forward.from);
+        callers.anonymous_tenant().is_some() && sources.any(CredentialSource::is_cookie)
     }
 
     /// Whether a proxy or an auth endpoint names individual callers.

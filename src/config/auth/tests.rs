@@ -203,7 +203,7 @@ fn settings_that_split_or_merge_a_users_keys_warn() {
         (passthrough("stable", "header:X-Token"), &webhook, ""),
         (passthrough("rotating", "cookie:id"), NATURAL, ""),
         (passthrough("rotating", "cookie:id"), GUESTS, ""),
-        (forward.to_owned(), GUESTS, ""),
+        (forward.replace("cookie:id", "header:X-Token"), GUESTS, ""),
         (forward.to_owned(), NATURAL, ""),
         (forward.to_owned(), &webhook, ""),
         (forward.to_owned(), SHARED, "shared-keys"),
@@ -250,6 +250,31 @@ fn mix_in_which_a_retry_changes_its_keys_is_refused_unless_it_is_stored() {
 
         let (_, warnings) = Policy::parse_accepted(file, &text).unwrap();
         assert!(refusal.is_none_or(|rule| warnings.iter().any(|it| it.rule == rule)), "{text}");
+    }
+}
+
+#[test]
+fn guests_beside_forward_auth_with_a_cookie_must_share_its_keys() {
+    const SHARED: &str = "tenant = 'app'\nisolate = 'tenant'";
+    for (users, from, operation, is_refused) in [
+        ("tenant = 'app'", "cookie:id", "tenant = 'app'", true),
+        ("tenant = 'app'", "header:Cookie", "tenant = 'guests'\nisolate = 'tenant'", true),
+        ("tenant_header = 'X-Org'", "cookie:id", SHARED, true),
+        ("tenant = 'app'", "cookie:id", SHARED, false),
+        ("tenant = 'app'", "cookie:id", "", false),
+        ("tenant = 'app'", "header:Authorization", "tenant = 'app'", false),
+    ] {
+        let text = format!(
+            "[auth.forward]\nurl = '/me'\ncaller_header = 'X-User'\n{users}\nfrom = ['{from}']\n\
+             [[operation]]\nmatch = 'POST /a'\n{operation}"
+        );
+        let file = std::path::Path::new("policy.toml");
+        assert_eq!(Policy::parse(file, &text).is_err(), is_refused, "{text}");
+
+        let (_, warnings) = Policy::parse_accepted(file, &text).unwrap();
+        let rules = Vec::from_iter(warnings.iter().map(|it| it.rule));
+        assert_eq!(rules.contains(&"anonymous-then-cookie"), is_refused, "{text}");
+        assert!(!rules.contains(&"shared-keys"), "{text}");
     }
 }
 

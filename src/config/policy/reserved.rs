@@ -29,3 +29,8 @@ pub(crate) const ANONYMOUS_CREDENTIAL: &str = "anonymous";
 pub(crate) fn is_reserved(credential: &str) -> bool {
     credential == TRUSTED_CREDENTIAL || credential.starts_with(JWT_PREFIX)
 }
+
+/// Whether the credential names one user, who may refresh any token.
+pub(crate) fn is_user(credential: &str) -> bool {
+    [JWT_PREFIX, CALLER_PREFIX].iter().any(|prefix| credential.starts_with(prefix))
+}

@@ -6,13 +6,14 @@ use serde_json::Value;
 
 use super::authentication::{TRUSTED, unnamed_proxy};
 use super::callers::{
-    ALICE, EXECUTED, REPLAYED, REUSED, UNAUTHENTICATED, expect, jwt, key_set, passthrough, post,
-    start,
+    ALICE, EXECUTED, REPLAYED, REUSED, UNAUTHENTICATED, approve, expect, forward, jwt, key_set,
+    passthrough, post, start,
 };
 use super::client::Served;
 use super::stub::Stub;
 use crate::auth::tenant::issuer::{Key, claims, with};
 use crate::config::Policy;
+use crate::request::context::account_headers;
 use crate::schemes::ClusterPolicy;
 
 const BODY: &str = r#"{"amount":1}"#;
@@ -95,4 +96,69 @@ async fn anonymous_request_is_refused_where_its_retry_with_a_jwt_would_have_othe
             start(&format!("{}{rotating}[defaults]\n{setting}", jwt(&issuer))).await;
         expect(&served, &[("x-door: 1", outcomes[0]), (&user, outcomes[1])]).await;
     }
+}
+
+/// The version before the second table of names.
+const FIRST_TABLE: u16 = cluster::features::SUCCESSORS - 1;
+
+fn stored_context(served: &Served) -> Vec<u8> {
+    served.backend.with_shard(|shard| {
+        let (_, record) = shard.records.iter().next().unwrap();
+        record.generation().unwrap().print.context().to_vec()
+    })
+}
+
+#[tokio::test]
+async fn retry_is_read_under_the_table_of_its_record() {
+    let user = |more: &str| format!("{ALICE}\r\n{more}");
+    let trackers = Vec::from_iter((0..60).map(|number| format!("_ga_{number}=1"))).join("; ");
+    let trackers = format!("cookie: {trackers}");
+    for (first, second, under_first, under_second) in [
+        (user("x-shopper-id: 1"), user("x-shopper-id: 1"), REPLAYED, REPLAYED),
+        (user("x-shopper-id: 1"), user("x-shopper-id: 2"), REPLAYED, REUSED),
+        (user("prefer: tx=rollback"), ALICE.into(), REPLAYED, REUSED),
+        (user("postman-token: 1"), user("postman-token: 2"), REPLAYED, REPLAYED),
+        ("x-shopper-id: 1".into(), "x-shopper-id: 1".into(), REPLAYED, REPLAYED),
+        ("x-shopper-id: 1".into(), "x-shopper-id: 2".into(), REUSED, REUSED),
+        ("cookie: _ga=1; id=1".into(), "cookie: _ga=2; id=1".into(), REPLAYED, REPLAYED),
+        (trackers.clone(), trackers, REPLAYED, REPLAYED),
+    ] {
+        // The retry may also reach a gateway that has not heard of the new version yet.
+        let (old, new) = (FIRST_TABLE, FIRST_TABLE + 1);
+        for (written, read) in [(old, old), (old, new), (new, old), (new, new)] {
+            let (served, _api) = start(&passthrough("rotating")).await;
+            served.backend.set_feature_version(written);
+            expect(&served, &[(&first, EXECUTED)]).await;
+            assert_eq!(stored_context(&served)[0] >> 2, u8::from(written == new));
+
+            served.backend.set_feature_version(read);
+            let expected = if written == old { under_first } else { under_second };
+            expect(&served, &[(&second, expected)]).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_an_account_keeps_a_lookup_from_releasing() {
+    let others = "l5d-client-id: a\r\ndapr-caller-app-id: a\r\nx-site-deployment-id: a\r\n\
+                  x-requested-with: a\r\nconsent-id: a\r\nprefer: tx=rollback";
+    for version in [FIRST_TABLE, FIRST_TABLE + 1] {
+        let (served, _api) = start(&passthrough("rotating")).await;
+        served.backend.set_feature_version(version);
+        expect(&served, &[(&format!("{ALICE}\r\n{others}\r\nx-tenant: a"), EXECUTED)]).await;
+        assert_eq!(account_headers(&stored_context(&served)).unwrap(), ["x-tenant"]);
+    }
+
+    // The previous release has stored a hash for this header.
+    let stored = [&[2, 4, 13][..], b"l5d-client-id", &[7; 8]].concat();
+    assert_eq!(account_headers(&stored), Some(Vec::new()));
+}
+
+#[tokio::test]
+async fn stored_policy_still_refuses_the_retry_of_a_guest_who_has_gained_a_cookie() {
+    let endpoint = Stub::always(approve("alice")).await;
+    let guests = "timeout = '30s'\n[[operation]]\nmatch = 'POST /orders'\ntenant = 'guests'";
+    let (served, _api) = start(&forward(&endpoint, guests)).await;
+    expect(&served, &[("x-door: 1", EXECUTED), ("cookie: sid=1", REUSED)]).await;
+    assert_eq!(post(&served, "cookie: sid=1", "other").await.status(), 422);
 }

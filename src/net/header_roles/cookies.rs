@@ -90,20 +90,20 @@ const ROUTINE: &[&str] = &[
 ];
 
 /// Whether a cookie names the caller or its account.
-pub(crate) fn is_session_cookie(name: &str) -> bool {
+pub(super) fn is_session(name: &str) -> bool {
     let has_word = || matches!(Role::of_cookie(name), Some(Role::Credential | Role::Account));
-    is_listed(SESSIONS, name) || (has_word() && !is_routine_cookie(name))
+    is_listed(SESSIONS, name) || (has_word() && !is_routine(name))
 }
 
 /// Whether a cookie is known to identify nobody to the API.
-pub(crate) fn is_routine_cookie(name: &str) -> bool {
+pub(super) fn is_routine(name: &str) -> bool {
     is_listed(ROUTINE, name)
-        || is_transit_cookie(name)
+        || is_transit(name)
         || Role::of_cookie(name) == Some(Role::ForgeryToken)
 }
 
 /// Whether a cookie belongs to a load balancer or a CDN.
-pub(crate) fn is_transit_cookie(name: &str) -> bool {
+pub(super) fn is_transit(name: &str) -> bool {
     is_listed(TRANSIT, name)
 }
 

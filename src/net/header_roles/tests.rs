@@ -1,3 +1,5 @@
+use sha2::{Digest, Sha256};
+
 use super::*;
 
 /// An API, the headers with its credentials, and those that select an account.
@@ -83,6 +85,34 @@ fn headers_that_change_between_attempts_name_no_caller() {
     );
 }
 
+/// Records that were written under a table are read under it for as long as they live.
+#[test]
+fn released_tables_never_change() {
+    let digests = table::FILES.map(|text| {
+        let names: toml::Table = toml::from_str(text).unwrap();
+        let names = serde_json::to_vec(&names).unwrap();
+        u64::from_be_bytes(*Sha256::digest(names).first_chunk().unwrap())
+    });
+    assert_eq!(digests, [15_649_508_549_561_917_354]);
+}
+
+#[test]
+fn later_table_changes_nothing_in_the_first() {
+    for (name, first, second) in [
+        ("postman-token", Some(Role::Credential), None),
+        ("l5d-client-id", Some(Role::Account), None),
+        ("x-shopper-id", None, Some(Role::Account)),
+        ("x-amzn-mtls-clientcert-leaf", None, Some(Role::Credential)),
+        ("x-http-method-override", None, Some(Role::DryRun)),
+    ] {
+        assert_eq!([Table::FIRST, Table::SECOND].map(|it| it.header_role(name)), [first, second]);
+    }
+    for (name, first, second) in [("fs_uid", true, false), ("__Host-JSESSIONID", false, true)] {
+        let is_session = [Table::FIRST, Table::SECOND].map(|it| it.is_session_cookie(name));
+        assert_eq!(is_session, [first, second], "{name}");
+    }
+}
+
 #[test]
 fn only_whole_words_count() {
     assert_roles("X-Keyboard X-Monkey X-Author X-Organic X-Accounting X-Tokenizer X-Paid", None);
@@ -109,9 +139,9 @@ fn session_cookies_are_told_from_those_of_other_products() {
 #[test]
 fn no_header_that_may_be_a_credential_is_left_to_change_in_transit() {
     for name in ["x-forwarded-for", "x-b3-spanid", "cf-ray", "x-envoy-attempt-count", "date"] {
-        assert!(is_transit_header(name), "{name}");
+        assert!(Table::NEWEST.is_transit_header(name), "{name}");
     }
     for name in ["x-forwarded-user", "x-envoy-user", "x-request-token", "x-timed-pass", "origin"] {
-        assert!(!is_transit_header(name), "{name}");
+        assert!(!Table::NEWEST.is_transit_header(name), "{name}");
     }
 }

@@ -3,8 +3,7 @@
 //! Every other header of an anonymous request might be its credential. A header belongs here only
 //! if no API can take it for one. A final `*` matches the rest of a name.
 
-use super::Role;
-use super::cookies::is_listed;
+use super::cookies;
 
 /// The connection and the framing, and what a fingerprint covers in another form.
 const MESSAGE: &[&str] = &[
@@ -157,9 +156,6 @@ const PROXY: &[&str] = &[
     "x-vercel-ip-*",
 ];
 
-/// Whether a retry may differ in the header with this lowercase name, whoever sends it.
-pub(crate) fn is_transit_header(name: &str) -> bool {
-    let is_known = [MESSAGE, RETRY, TRACE, PROXY].iter().any(|names| is_listed(names, name));
-    // A prefix above must not hide a credential.
-    is_known && !matches!(Role::of_header(name), Some(Role::Credential | Role::Account))
+pub(super) fn is_listed(name: &str) -> bool {
+    [MESSAGE, RETRY, TRACE, PROXY].iter().any(|names| cookies::is_listed(names, name))
 }

@@ -2,24 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use cluster::features::REQUEST_CONTEXT;
 use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderMap, HeaderName};
 use ring::digest::{self, SHA256};
 use ring::hmac::{self, HMAC_SHA256};
 
-use super::{Context, Coverage, Hash, IGNORED, Label, Part, hosts};
+use super::sender::{Sender, is_verified};
+use super::{Context, Coverage, Hash, IGNORED, Label, Part};
 use crate::auth::tenant::{cookies, may_hold_credential};
-use crate::config::policy::reserved::{
-    ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, PASSTHROUGH_PREFIX,
-    TRUSTED_CREDENTIAL,
-};
-use crate::config::{CallerKind, CredentialSource, Ignored, Rotation, RouteMatch};
-use crate::net::header_roles::{Role, is_session_cookie, is_transit_cookie, is_transit_header};
-use crate::problem::Problem;
-use crate::request::naming::NamedRecord;
+use crate::config::policy::reserved::{ABSENT_CREDENTIAL, JWT_PREFIX, TRUSTED_CREDENTIAL, is_user};
+use crate::config::{CallerKind, CredentialSource, Ignored, Rotation};
+use crate::net::header_roles::{Role, Table, has_credential_word};
 use crate::schemes::ClusterPolicy;
-use crate::store::Store;
 
 /// The most entries of one request. With the limit below, they keep a record small.
 const ENTRIES_MAX: usize = 48;
@@ -27,111 +21,61 @@ const ENTRIES_MAX: usize = 48;
 /// The most bytes of a name that a record keeps or an error shows.
 const NAME_BYTES_MAX: usize = 64;
 
+const PREFER: &str = "prefer";
+
+/// The preference that makes a request to PostgREST a dry run.
+const ROLLBACK: &[u8] = b"tx=rollback";
+
 /// The values of each part, before they are hashed. A part without any is ignored.
 type Values<'a> = BTreeMap<(Part, &'a [u8]), Vec<&'a [u8]>>;
 
-/// Finds the context of a request for `record`.
-pub(crate) struct Collector<'a> {
-    pub(crate) policy: &'a ClusterPolicy,
-    pub(crate) route: &'a RouteMatch<'a>,
-    pub(crate) record: &'a NamedRecord,
-    pub(crate) store: &'a Store,
+/// The values that are compared, and a context that has none of their hashes yet.
+pub(super) struct Selection<'a> {
+    values: Values<'a>,
+    context: Context,
 }
 
-impl Collector<'_> {
-    /// The context of a client's request, if it is compared.
-    ///
-    /// # Errors
-    ///
-    /// If the key for hashing credentials is unavailable, or if the request is anonymous and some
-    /// member of the cluster could replay its response to anyone.
-    pub(crate) async fn of_request(&self, headers: &HeaderMap) -> Result<Option<Context>, Problem> {
-        let coverage = self.coverage();
-        if coverage == Coverage::Everything && !self.store.supports(REQUEST_CONTEXT) {
-            return Err(Problem::unavailable(
-                "a key on a request without a credential needs every node and gateway to be \
-                 upgraded; the request was not executed, retry later",
-            ));
-        }
-        self.collect(headers, coverage).await
+impl Selection<'_> {
+    pub(super) fn has_secret(&self) -> bool {
+        self.values.keys().any(|(part, _)| part.is_secret())
     }
+}
 
-    /// The context of an imported request, of which only these headers are known.
-    ///
-    /// # Errors
-    ///
-    /// If the key for hashing credentials is unavailable.
-    pub(crate) async fn of_import(&self, headers: &HeaderMap) -> Result<Option<Context>, Problem> {
-        let context = self.collect(headers, self.coverage().min(Coverage::Credentials)).await?;
-        let known = context.filter(|it| it.entries.values().any(|hash| *hash != IGNORED));
-        Ok(known.map(|context| Context { is_partial: true, ..context }))
-    }
+/// Reads one request under one table of names. This is pure.
+#[derive(Clone, Copy)]
+pub(super) struct Collector<'a> {
+    pub(super) sender: &'a Sender,
+    pub(super) headers: &'a HeaderMap,
+    pub(super) table: Table,
+}
 
-    async fn collect(
-        &self,
-        headers: &HeaderMap,
-        coverage: Coverage,
-    ) -> Result<Option<Context>, Problem> {
-        // The sender of a webhook may sign each delivery anew, and send it by another way.
-        let settings = self.route.settings;
-        if settings.is_webhook() || !self.store.supports(REQUEST_CONTEXT) {
-            return Ok(None);
+impl<'a> Collector<'a> {
+    pub(super) fn select(self) -> Selection<'a> {
+        let Self { sender, table, .. } = self;
+        let mut context = Context::empty(sender.coverage, table);
+        let mut values = Values::new();
+        self.add_headers(&mut values, &mut context);
+        self.add_cookies(&mut values);
+        self.add_ignored(&mut values);
+        self.add_subject(&mut values, &mut context);
+
+        if let Some((region, host)) = &sender.host {
+            // Many sites redirect from one of these two names to the other.
+            let bare = host.strip_prefix("www.").filter(|_| table >= Table::SECOND);
+            values.insert((Part::Host, region.as_bytes()), vec![bare.unwrap_or(host).as_bytes()]);
         }
-
-        let compares_host = !settings.ignored.contains(&Ignored::Host);
-        let host = compares_host.then(|| hosts::compared(headers, self.store)).flatten();
-        let mut context = Context::empty(coverage);
-        let mut values = self.values(headers, &mut context);
-        if let Some(host) = &host {
-            let region = hosts::own_region(self.store);
-            values.insert((Part::Host, region.as_bytes()), vec![host.as_bytes()]);
-        }
-        if let Some(subject) = self.shared_subject() {
-            values.insert((Part::Subject, &[]), vec![subject.as_bytes()]);
-        }
-
-        let has_secret = values.keys().any(|(part, _)| part.coverage() > Coverage::Accounts);
-        let key = if has_secret { Some(self.store.credential_key().await?) } else { None };
-        self.add_hashes(&mut context, values, key);
-        Ok(Some(context))
-    }
-
-    /// It depends on the record's caller, whom a previous key scheme may have identified.
-    fn coverage(&self) -> Coverage {
-        let credential = &*self.record.identity.credential;
-        let is_user = [JWT_PREFIX, CALLER_PREFIX].iter().any(|it| credential.starts_with(it));
-        let is_shared_on_purpose = self.route.settings.callers.shares_keys && self.is_verified();
-        match credential {
-            ABSENT_CREDENTIAL => Coverage::Everything,
-            _ if is_user || is_shared_on_purpose => Coverage::Accounts,
-            _ => Coverage::Credentials,
-        }
-    }
-
-    fn is_verified(&self) -> bool {
-        let credential = &*self.record.identity.credential;
-        credential != ANONYMOUS_CREDENTIAL && !credential.starts_with(PASSTHROUGH_PREFIX)
-    }
-
-    /// The subject of a JWT whose user shares keys with others, although the policy does not say
-    /// so.
-    fn shared_subject(&self) -> Option<&str> {
-        let subject = self.record.identity.credential.strip_prefix(JWT_PREFIX)?;
-        let has_own_keys = || self.record.name.scope().is_some_and(|it| it.credential.is_some());
-        (!self.route.settings.callers.shares_keys && !has_own_keys()).then_some(subject)
+        Selection { values, context }
     }
 
     /// Also tells `context` which headers are oncegate's own.
-    fn values<'h>(&'h self, headers: &'h HeaderMap, context: &mut Context) -> Values<'h> {
-        let coverage = context.coverage;
-        let mut values = Values::new();
-        for name in headers.keys() {
-            let Some(part) = header_part(name.as_str(), coverage) else { continue };
-            if self.is_api_key(name, headers) {
+    fn add_headers(self, values: &mut Values<'a>, context: &mut Context) {
+        let Sender { policy, settings, .. } = self.sender;
+        for name in self.headers.keys() {
+            let Some(part) = self.header_part(name.as_str()) else { continue };
+            if self.is_api_key(name) {
                 continue;
             }
-            let is_key = self.route.settings.key_headers().any(|it| it == name);
-            if is_key || is_of_proxy(self.policy, name) {
+            if settings.key_headers().any(|it| it == name) || is_of_proxy(policy, name) {
                 context.ours.insert(label(part, name.as_ref()));
                 continue;
             }
@@ -140,99 +84,190 @@ impl Collector<'_> {
                 continue;
             }
 
-            // A proxy may join the lines of a header.
-            let lines = headers.get_all(name).into_iter();
-            let elements = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
-            let elements = Vec::from_iter(elements.map(<[u8]>::trim_ascii));
+            let elements = Vec::from_iter(self.elements(name.as_str()));
             // As in `scope_by`, an empty value selects no account.
             if part != Part::Account || elements != [b""] {
                 values.insert((part, name.as_ref()), elements);
             }
         }
-        for (name, pair) in cookies(headers).take_while(|_| coverage > Coverage::Accounts) {
-            if let Some(part) = self.cookie_part(name, coverage) {
+        if self.table >= Table::SECOND && self.elements(PREFER).any(is_rollback) {
+            values.insert((Part::DryRun, PREFER.as_bytes()), vec![ROLLBACK]);
+        }
+    }
+
+    /// A proxy may join the lines of a header.
+    fn elements(self, name: &str) -> impl Iterator<Item = &'a [u8]> {
+        let lines = self.headers.get_all(name).into_iter();
+        lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
+    }
+
+    fn add_cookies(self, values: &mut Values<'a>) {
+        if self.sender.coverage == Coverage::Accounts {
+            return;
+        }
+        for (name, pair) in cookies(self.headers) {
+            if let Some(part) = self.cookie_part(name) {
                 let pairs = values.entry((part, name)).or_default();
                 pairs.extend((!self.is_bound_piece(name)).then_some(pair));
             }
         }
+    }
 
-        for ignored in &self.route.settings.ignored {
+    fn add_ignored(self, values: &mut Values<'a>) {
+        for ignored in &self.sender.settings.ignored {
             let label = match ignored {
                 Ignored::Header(name) if name == COOKIE => {
                     values.retain(|(part, _), _| !part.is_cookie());
                     Some((Part::AllCookies, &[][..]))
                 }
                 Ignored::Header(name) => {
-                    header_part(name.as_str(), coverage).zip(Some(name.as_ref()))
+                    if name == PREFER && self.table >= Table::SECOND {
+                        values.insert((Part::DryRun, name.as_ref()), Vec::new());
+                    }
+                    self.header_part(name.as_str()).zip(Some(name.as_ref()))
                 }
                 Ignored::Cookie(name) => {
-                    self.cookie_part(name.as_bytes(), coverage).zip(Some(name.as_bytes()))
+                    self.cookie_part(name.as_bytes()).zip(Some(name.as_bytes()))
                 }
                 Ignored::Host => None,
             };
-            let covered = label.filter(|(part, _)| part.coverage() <= coverage);
+            let covered = label.filter(|(part, _)| part.coverage() <= self.sender.coverage);
             values.extend(covered.map(|label| (label, Vec::new())));
         }
-        values
+    }
+
+    /// Adds the name of a user who has no keys of their own.
+    fn add_subject(self, values: &mut Values<'a>, context: &mut Context) {
+        let Sender { credential, kind, name, policy, settings, .. } = self.sender;
+        let is_named = *kind == CallerKind::Named;
+        // Such a route has to share its keys, and that is no reason to share responses.
+        let is_beside_guests = is_named && policy.auth.needs_shared_keys(&settings.callers);
+        let shares_responses = settings.callers.shares_keys && !is_beside_guests;
+        context.ignores_subject = shares_responses;
+
+        let subject = match credential.strip_prefix(JWT_PREFIX) {
+            _ if self.table == Table::FIRST && (is_named || shares_responses) => return,
+            Some(subject) => subject,
+            None if is_named => credential,
+            None => return,
+        };
+        if name.scope().is_none_or(|scope| scope.credential.is_none()) {
+            let compared = (!shares_responses).then_some(subject.as_bytes());
+            values.insert((Part::Subject, &[]), Vec::from_iter(compared));
+        }
     }
 
     /// Whether the header holds the caller's listed API key, which a rotation may replace.
-    fn is_api_key(&self, name: &HeaderName, headers: &HeaderMap) -> bool {
-        let header = match headers.contains_key(AUTHORIZATION) {
+    fn is_api_key(self, name: &HeaderName) -> bool {
+        let header = match self.headers.contains_key(AUTHORIZATION) {
             true => &AUTHORIZATION,
-            false => self.policy.auth.api_key_header(),
+            false => self.sender.policy.auth.api_key_header(),
         };
-        let credential = &*self.record.identity.credential;
-        name == header && self.is_verified() && credential != TRUSTED_CREDENTIAL
+        let credential = &*self.sender.credential;
+        name == header && is_verified(credential) && credential != TRUSTED_CREDENTIAL
     }
 
     /// Whether a previous key scheme has read the header, so that its records lack it.
-    fn was_ours(&self, name: &HeaderName) -> bool {
-        self.policy.with_former().skip(1).any(|policy| {
+    fn was_ours(self, name: &HeaderName) -> bool {
+        self.sender.policy.with_former().skip(1).any(|policy| {
             is_of_proxy(policy, name) || policy.with_unlisted().any(|it| it.headers.contains(name))
         })
     }
 
     /// Whether the caller's name or fingerprint covers this piece of a listed cookie, if that is in
     /// use. Browsers keep the pieces of an earlier session.
-    fn is_bound_piece(&self, name: &[u8]) -> bool {
-        let sources = self.policy.auth.delegated_sources();
+    fn is_bound_piece(self, name: &[u8]) -> bool {
+        let sender = self.sender;
+        let sources = sender.policy.auth.delegated_sources();
         let is_piece = may_hold_credential(sources, name)
             && !sources.iter().any(|source| source.reads_cookie(name));
-        let credential = &*self.record.identity.credential;
-        let is_by_header = self.policy.auth.rotation() == Some(Rotation::Mixed)
-            && self.route.caller_kind(credential) == CallerKind::Stable;
-        is_piece && !self.is_verified() && !is_by_header && credential != ABSENT_CREDENTIAL
+        let is_by_header = sender.policy.auth.rotation() == Some(Rotation::Mixed)
+            && sender.kind == CallerKind::Stable;
+        let credential = &*sender.credential;
+        is_piece && !is_verified(credential) && !is_by_header && credential != ABSENT_CREDENTIAL
     }
 
-    fn cookie_part(&self, name: &[u8], coverage: Coverage) -> Option<Part> {
-        // In this mode, the cookies in `from` are no part of a credential that has a header.
-        let auth = &self.policy.auth;
-        let is_listed = || {
-            let mut named = auth.delegated_sources().chunks(1);
-            auth.rotation() == Some(Rotation::Mixed)
-                && named
-                    .any(|it| it != [CredentialSource::AllCookies] && may_hold_credential(it, name))
+    fn header_part(self, name: &str) -> Option<Part> {
+        let coverage = self.sender.coverage;
+        let part = match self.table.header_role(name) {
+            Some(Role::Account) => Part::Account,
+            Some(Role::DryRun) => Part::DryRun,
+            Some(Role::Credential) => Part::Credential,
+            _ if coverage < Coverage::Everything || name == COOKIE => return None,
+            _ if self.table.is_transit_header(name) => return None,
+            // The fence and the like come from a gateway in front.
+            _ if name.starts_with("idempotency-") => return None,
+            _ => Part::OtherHeader,
         };
+        (part.coverage() <= coverage).then_some(part)
+    }
 
+    fn cookie_part(self, name: &[u8]) -> Option<Part> {
         let text = String::from_utf8_lossy(name);
-        if is_session_cookie(&text) {
+        if self.table.is_session_cookie(&text) {
             return Some(Part::SessionCookie);
         }
-        if is_listed() {
+        if self.is_listed_cookie(name) {
             return Some(Part::ListedCookie);
         }
-        (coverage == Coverage::Everything && !is_transit_cookie(&text)).then_some(Part::OtherCookie)
+        let is_compared = self.sender.coverage == Coverage::Everything;
+        (is_compared && !self.table.is_transit_cookie(&text)).then_some(Part::OtherCookie)
+    }
+
+    /// In this mode, the cookies in `from` are no part of a credential that has a header.
+    fn is_listed_cookie(self, name: &[u8]) -> bool {
+        let auth = &self.sender.policy.auth;
+        let mut named = auth.delegated_sources().chunks(1);
+        auth.rotation() == Some(Rotation::Mixed)
+            && named.any(|it| it != [CredentialSource::AllCookies] && may_hold_credential(it, name))
+    }
+
+    /// Whether a retry may change a value that the table selects.
+    fn may_change(self, part: Part, name: &[u8]) -> bool {
+        let text = String::from_utf8_lossy(name);
+        let is_outdated = self.table < Table::NEWEST;
+        match part {
+            Part::SessionCookie | Part::OtherCookie => {
+                is_outdated && Table::NEWEST.drops_cookie(&text) && !self.is_listed_cookie(name)
+            }
+            Part::DryRun | Part::Account | Part::Credential | Part::OtherHeader => {
+                (is_outdated && Table::NEWEST.drops_header(&text))
+                    || self.signs_delivery(&text)
+                    || self.is_credential_of_user(&text)
+            }
+            Part::Subject | Part::Host | Part::AllCookies | Part::Rest | Part::ListedCookie => {
+                false
+            }
+        }
+    }
+
+    /// Whether the sender of a webhook writes this header anew for each delivery of one event. The
+    /// ID of that event is compared, or is the key.
+    fn signs_delivery(self, name: &str) -> bool {
+        match name {
+            "webhook-signature" | "webhook-timestamp" => self.headers.contains_key("webhook-id"),
+            "svix-signature" | "svix-timestamp" => self.headers.contains_key("svix-id"),
+            _ => false,
+        }
+    }
+
+    /// Whether `from` shows that a header such as `X-User-Authorization` selects no account.
+    fn is_credential_of_user(self, name: &str) -> bool {
+        let mut sources = self.sender.policy.auth.delegated_sources().iter();
+        is_user(&self.sender.credential)
+            && sources.any(|it| matches!(it, CredentialSource::Header(listed) if listed == name))
+            && has_credential_word(name)
     }
 
     /// A password can be guessed from its hash, so `key` protects what may be a credential. The
     /// record's name keeps the hashes of one caller from being linked.
-    fn add_hashes(&self, context: &mut Context, values: Values<'_>, key: Option<[u8; 32]>) {
+    pub(super) fn hash(self, selection: Selection<'_>, key: Option<[u8; 32]>) -> Context {
+        let Selection { values, mut context } = selection;
         if values.is_empty() {
-            return;
+            return context;
         }
         let key = key.map(|key| hmac::Key::new(HMAC_SHA256, &key));
-        let salt = self.record.name.with_home(None);
+        let salt = self.sender.name.with_home(None);
 
         let mut rest = Vec::new();
         let mut room = ENTRIES_MAX;
@@ -244,7 +279,7 @@ impl Collector<'_> {
             }
 
             let mut hash = digest_of([salt.as_bytes(), name].into_iter().chain(values));
-            if let Some(key) = key.as_ref().filter(|_| part.coverage() > Coverage::Accounts) {
+            if let Some(key) = key.as_ref().filter(|_| part.is_secret()) {
                 hash = short(hmac::sign(key, &hash).as_ref());
             }
             if room == 0 {
@@ -252,6 +287,10 @@ impl Collector<'_> {
                 continue;
             }
             room -= 1;
+            // It still takes its room, so that the rest equals that of a record which has its hash.
+            if self.may_change(part, name) {
+                hash = IGNORED;
+            }
             if part.is_cookie() || part == Part::OtherHeader {
                 let shown = String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]);
                 context.names.insert(label.clone(), shown.into_owned());
@@ -261,6 +300,7 @@ impl Collector<'_> {
         if !rest.is_empty() {
             context.entries.insert((Part::Rest, Vec::new()), digest_of([rest.as_flattened()]));
         }
+        context
     }
 }
 
@@ -269,19 +309,11 @@ fn is_of_proxy(policy: &ClusterPolicy, name: &HeaderName) -> bool {
     policy.auth.headers().chain(policy.auth.trusted_caller()).any(|it| it == name)
 }
 
-fn header_part(name: &str, coverage: Coverage) -> Option<Part> {
-    let part = match Role::of_header(name) {
-        Some(Role::Account) => Part::Account,
-        Some(Role::DryRun) => Part::DryRun,
-        Some(Role::Credential) => Part::Credential,
-        _ if coverage < Coverage::Everything || name == COOKIE || is_transit_header(name) => {
-            return None;
-        }
-        // The fence and the like come from a gateway in front.
-        _ if name.starts_with("idempotency-") => return None,
-        _ => Part::OtherHeader,
-    };
-    (part.coverage() <= coverage).then_some(part)
+/// A preference may have spaces, quotes and parameters.
+fn is_rollback(preference: &[u8]) -> bool {
+    let bytes = preference.iter().take_while(|byte| **byte != b';');
+    let bytes = bytes.filter(|byte| !b" \t\"".contains(byte)).map(u8::to_ascii_lowercase);
+    bytes.eq(ROLLBACK.iter().copied())
 }
 
 fn label(part: Part, name: &[u8]) -> Label {

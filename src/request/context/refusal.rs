@@ -11,14 +11,26 @@ const LISTED_MAX: usize = 8;
 pub(crate) struct Differences {
     pub(super) context: Context,
     pub(super) labels: Vec<Label>,
+    pub(super) are_only_credentials: bool,
 }
 
 impl Differences {
+    /// Stands for a stored context that this release cannot read.
+    pub(super) fn unreadable(context: Context) -> Self {
+        Self { context, labels: vec![(Part::Rest, Vec::new())], are_only_credentials: false }
+    }
+
+    /// Whether only credentials, cookies or a guest's other headers differ, and no account, action,
+    /// host or subject does.
+    pub(crate) fn are_only_credentials(&self) -> bool {
+        self.are_only_credentials
+    }
+
     /// The `key-reused` error. The request may be a retry, so it may have been executed. `route`
     /// names it in the log.
     pub(crate) fn report(self, route: impl FnOnce() -> Option<String>) -> Problem {
         static LOG: LogLimit = LogLimit::new();
-        let Self { context, labels } = self;
+        let Self { context, labels, .. } = self;
 
         // An entry that has a name explains the most.
         let named = labels.iter().find(|label| context.setting_name(label).is_some());
@@ -79,9 +91,9 @@ impl Context {
             Part::Subject => {
                 let remedy = "isolate = \"credential\" gives each user keys of their own, and \
                               isolate = \"tenant\" lets users share their responses";
-                return ("the subject of its token".to_owned(), remedy.to_owned());
+                return ("its user".to_owned(), remedy.to_owned());
             }
-            Part::DryRun => scope_by,
+            Part::DryRun => format!("if it selects an action, {scope_by}; if not, {ignore}"),
             Part::Host => format!("if the host selects an account, {scope_by}; if not, {ignore}"),
             Part::Account | Part::OtherHeader | Part::Rest => format!(
                 "if the header selects an account, {scope_by}; if it is a credential, list it in \

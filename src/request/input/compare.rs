@@ -29,7 +29,9 @@
 //! ```
 //!
 //! This may be Bob, who must not see Ann's response. It may also be Ann with a new session, who
-//! must not pay again. So the error says that the request *may have been executed*.
+//! must not pay again. So the error says that the request *may have been executed*. If the first
+//! request is unfinished or released, [`other_sender`](crate::request::other_sender) has the last
+//! word.
 //!
 //! # A retry across a change of the policy
 //!
@@ -126,8 +128,7 @@ fn with_stored_context(
     own: &RequestDigest,
     stored: &RequestDigest,
 ) -> Option<RequestDigest> {
-    let context = request.context.as_ref()?;
-    context.differences(stored.context()).is_none().then(|| {
+    request.context_differences(stored).is_none().then(|| {
         let mut digest = own.clone();
         digest.set_context(stored.context().to_vec());
         digest
@@ -159,8 +160,9 @@ fn mismatch(request: &ClaimInput, stored: &RequestDigest) -> Mismatch {
     }
 
     // A header that the policy adds to the fingerprint is known to make another request.
-    let context = request.context.as_ref().filter(|_| !request.differs_in_headers(stored));
-    if let Some(differences) = context.and_then(|it| it.differences(stored.context())) {
+    if !request.differs_in_headers(stored)
+        && let Some(differences) = request.context_differences(stored)
+    {
         return Mismatch::Context(differences);
     }
 

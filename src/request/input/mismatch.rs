@@ -1,8 +1,11 @@
 //! Tells a client, and the operator, why a request is no retry of the one that has used its key.
 
+use protocol::Millis;
+
 use super::{ClaimInput, parts};
 use crate::problem::{Code, OTHER_CREDENTIAL, Problem};
 use crate::request::context::Differences;
+use crate::request::other_sender::with_new_key_cure;
 use crate::telemetry::log_limit::LogLimit;
 
 /// The reason that [`compare`](super::compare()) has found.
@@ -24,13 +27,27 @@ pub(crate) enum Mismatch {
         /// Whether the credential cannot be the cause.
         is_same_caller: bool,
     },
+    /// Another sender has the key, which may become free in this time.
+    Pending(Millis),
+    /// The key was released for another sender.
+    NeedsNewKey(Box<Self>),
 }
 
 impl Mismatch {
+    /// Whether the two requests may differ in their context or their credential.
+    pub(crate) fn is_of_sender(&self) -> bool {
+        matches!(
+            self,
+            Self::Credential | Self::Context(_) | Self::Request { is_same_caller: false, .. }
+        )
+    }
+
     /// Returns the error for `request`. If only the operator can cure it, also logs how.
     pub(crate) fn report(self, request: &ClaimInput) -> Problem {
         let unproven = |detail| Problem::new(Code::KeyReused, detail).may_have_executed();
         match self {
+            Self::Pending(left) => Problem::in_progress(left),
+            Self::NeedsNewKey(mismatch) => with_new_key_cure(mismatch.report(request)),
             Self::Operation => Problem::other_operation(),
             Self::Credential => other_credential(request),
             Self::Context(differences) => differences.report(|| request.route()),

@@ -4,6 +4,7 @@ use protocol::{Fingerprint, RequestDigest};
 
 use super::escapes::{self, Escapes};
 use super::{ClaimContent, ClaimInput};
+use crate::config::OperationSettings;
 use crate::protocols::Protocol;
 use crate::request::details::Details;
 
@@ -19,6 +20,12 @@ impl ClaimInput {
             None => return,
         };
         digest.set_normalized(normalized);
+    }
+
+    /// Whether `stored` has this request's fingerprint, under its own rules and spelling.
+    pub(crate) fn repeats(&self, stored: &RequestDigest, settings: &OperationSettings) -> bool {
+        let own = self.request_digest(settings);
+        own.fingerprint == stored.fingerprint || self.matching(stored, &own).is_some()
     }
 
     /// Recomputes the digest if `stored` may have other rules, another version or another spelling

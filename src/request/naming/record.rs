@@ -287,6 +287,14 @@ impl NamedRecord {
         record
     }
 
+    /// Whether the API gets another key than the client's.
+    pub(crate) fn has_derived_key(&self) -> bool {
+        matches!(
+            self.upstream_key,
+            Some(ForwardedKey::Derived { .. } | ForwardedKey::Scoped { .. })
+        )
+    }
+
     /// The caller that the fingerprint is bound to.
     pub(crate) fn binding(&self) -> Option<Binding> {
         let credential = &self.identity.credential;

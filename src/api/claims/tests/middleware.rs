@@ -102,10 +102,13 @@ async fn claim_of_a_key_that_a_guest_used_may_have_executed() {
     assert_eq!(served.call("/http", request("", "1")).await.status, 201);
     let claim = json!({"operation": "safe", "key": "k", "attempt": "2",
         "request": {"method": "POST", "target": "/safe"}});
-    let single = served.call("", claim.clone()).await.body;
-    let batch = served.call("/batch", json!({ "items": [claim] })).await.body;
-    for problem in [&single, &batch["results"][0]["body"]] {
-        assert_eq!([&problem["code"], &problem["executed"]], ["key-reused", "unknown"]);
+    for code in ["key-in-progress", "key-reused"] {
+        let single = served.call("", claim.clone()).await.body;
+        let batch = served.call("/batch", json!({ "items": [claim] })).await.body;
+        for problem in [&single, &batch["results"][0]["body"]] {
+            assert_eq!([&problem["code"], &problem["executed"]], [code, "unknown"]);
+        }
+        served.backend.advance(Millis::from_secs(3600));
     }
 }
 
