@@ -162,6 +162,23 @@ def test_reads_and_earlier_changes_defer_nothing(
     assert (attempt.finish(201), len(rows(url))) == ("complete", 2)
 
 
+def test_a_step_may_load_what_the_request_has_changed(journal: Journal, db: orm.Session) -> None:
+    db.add(order := Order(1))
+    db.commit()
+    order.seat = 2
+    attempt = journal.begin(HEADER)
+    with db.no_autoflush:
+        assert attempt.transaction("read", lambda _: order.edits) == 0
+    db.rollback()
+    assert attempt.finish(201) == "complete"
+
+
+def test_a_bulk_write_through_another_session_is_refused(journal: Journal, db: orm.Session) -> None:
+    attempt = journal.begin(HEADER)
+    with pytest.raises(JournalError, match="another session"):
+        attempt.transaction("save", lambda _: db.bulk_save_objects([Order(1)]) or db.commit())
+
+
 @pytest.mark.parametrize("level", ["READ COMMITTED", "AUTOCOMMIT"])
 @pytest.mark.parametrize("is_statement", [False, True])
 def test_a_commit_through_another_session_is_refused(

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from weakref import WeakSet, ref
 
 from ._errors import OncegateError, UncommittedError
-from ._journal.hosts.sqlalchemy_sessions import observing
+from ._journal.hosts import sqlalchemy_sessions
 from ._running import current_owner
 
 _REFUSAL = (
@@ -60,7 +60,8 @@ def requiring_commit() -> Iterator[None]:
     """Surrounds the work, and raises if that returns with uncommitted writes."""
     listen()
     holders = (it.reference() for it in _open_holders())
-    with observing(None, [it for it in holders if hasattr(it, "dirty")]) as watch:
+    sessions = [it for it in holders if hasattr(it, "dirty")]
+    with sqlalchemy_sessions.observing(None, sessions) as watch:
         yield
     if any(change.holder() not in _of_tests for change in watch.left):
         raise UncommittedError(_UNCOMMITTED)
@@ -68,6 +69,7 @@ def requiring_commit() -> Iterator[None]:
 
 def listen() -> None:
     """Only the transactions that begin after this are seen before the work writes in them."""
+    sqlalchemy_sessions.listen()
     if "sqlalchemy" in sys.modules:
         with suppress(AttributeError, ImportError):  # Its import has not finished.
             _listen()
@@ -81,7 +83,7 @@ def _listen() -> None:
     session = import_module("sqlalchemy.orm").Session
     library.event.listen(session, "after_transaction_create", _note_session)
     # A framework such as FastAPI begins a request's transaction in another thread and context.
-    library.event.listen(session, "do_orm_execute", lambda state: _note_use(state.session))
+    library.event.listen(session, "do_orm_execute", _note_query)
     library.event.listen(library.engine.Engine, "begin", _note_beginning)
 
 
@@ -94,6 +96,11 @@ def _note_session(session: Any, transaction: Any) -> None:
     is_joined = getattr(session, "join_transaction_mode", None) == "create_savepoint"
     if is_joined and hasattr(session.bind, "get_transaction") and not _is_in_block(session.bind):
         _of_tests.add(session.bind)
+
+
+def _note_query(query: Any) -> None:
+    _note_use(query.session)
+    sqlalchemy_sessions.note_session(query.session)
 
 
 def _note_use(holder: object) -> None:

@@ -13,7 +13,7 @@ from ..core.errors import JournalError
 from ..core.host import Change
 from ..core.scope import FOREIGN, REMEDY, Scope, running_step, warn
 from . import sqlalchemy_changes as _changes
-from .private import warn_of_change
+from . import sqlalchemy_edits as _edits
 from .sqlalchemy_changes import SessionChange
 from .writes import is_write, note_own_statement
 
@@ -27,20 +27,16 @@ _watch: ContextVar["_Watch | None"] = ContextVar("oncegate_watch", default=None)
 class _Watch:
     """What a running step or job has changed outside the connection `own`."""
 
-    def __init__(self, own: object) -> None:
+    def __init__(self, own: object, edits: _edits.Edits) -> None:
         self.own, self.changes = own, list[SessionChange]()
+        self.edits = edits
+        self.outer = _watch.get()
         self.left: list[SessionChange] = []
         """The changes that were uncommitted at the end."""
         self.guarded: Scope | None = None
         """The running step, if a resend would repeat what it commits elsewhere."""
         self.refusal: JournalError | None = None
         self._guarded_changes: list[SessionChange] = []
-        self._before = {id(it): dict(vars(it)) for _, it in _pending()}
-
-    def has_changed(self, instance: object) -> bool:
-        """A mere read in the step can flush what the request had changed before it."""
-        before = self._before.get(id(instance))
-        return not before or any(before.get(k) is not v for k, v in vars(instance).items())
 
     def note_write(self, connection: Any) -> None:
         self.changes.append(change := _changes.on_connection(connection))
@@ -79,21 +75,12 @@ def listen() -> None:
 
 @functools.cache
 def _listen() -> None:
-    def note_session(session: Any, _: object) -> None:
-        # A session that is bound to a connection, like the step's, has no transaction of its own.
-        is_joined = isinstance(session.bind, library.engine.Connection)
-        if not is_joined and (sessions := _sessions.get()) is not None:
-            sessions.add(session)
-
     def note_flush(_: object, connection: Any, instance: object) -> None:
         _changes.note_flush(library.orm.object_session(instance), connection, instance)
-        if (watch := _watch.get()) and connection is not watch.own and watch.has_changed(instance):
-            watch.check_write(connection)
-            watch.note_write(connection)
 
     def check_statement(connection: Any, cursor: object, text: str, *_: object) -> None:
-        if (watch := _watch.get()) and connection is not watch.own and _is_direct_write(text):
-            watch.check_write(connection)
+        if writer := _writer_of(connection, text):
+            writer.check_write(connection)
 
     def check_commit(connection: Any) -> None:
         if watch := _watch.get():
@@ -103,8 +90,8 @@ def _listen() -> None:
         watch = _watch.get()
         if watch and connection is watch.own:
             note_own_statement(text)
-        elif watch and _is_direct_write(text):
-            watch.note_write(connection)
+        elif writer := _writer_of(connection, text):
+            writer.note_write(connection)
 
     library = import_module("sqlalchemy")
     if not hasattr(library.engine.Connection, "get_transaction"):  # It is older than 1.4.
@@ -119,23 +106,29 @@ def _listen() -> None:
     library.event.listen(library.engine.Engine, "commit", check_commit)
     library.event.listen(library.engine.Engine, "after_cursor_execute", note_statement)
     _changes.listen(library)
+    _edits.listen(library)
 
 
-def _is_direct_write(text: str) -> bool:
-    """The writes of a flush are judged by their objects."""
-    is_flush = any(map(_is_flushing, _sessions.get() or ()))
-    return is_write(text) and _STEPS_TABLE not in text and not is_flush
+def note_session(session: Any, *_: object) -> None:
+    # A session that is bound to a connection, like the step's, has no transaction of its own.
+    is_joined = isinstance(session.bind, import_module("sqlalchemy").engine.Connection)
+    if not is_joined and (sessions := _sessions.get()) is not None:
+        sessions.add(session)
 
 
-def _is_flushing(session: Any) -> bool:
-    if not hasattr(session, "_flushing"):
-        warn_of_change("SQLAlchemy's Session._flushing", "every flush counts as the step's write")
-    return getattr(session, "_flushing", False)
+def _writer_of(connection: Any, text: str) -> _Watch | None:
+    """The innermost work whose write this statement is, unless that uses its own connection."""
+    watch = _watch.get()
+    while watch and watch.edits.is_flushing_for_caller():
+        watch = watch.outer
+    if watch is None or connection is watch.own:
+        return None
+    return watch if is_write(text) and _STEPS_TABLE not in text else None
 
 
 @contextmanager
 def tracking(known: Iterable[Any] = ()) -> Iterator[None]:
-    """Changing a loaded object causes no event, so middleware collects the request's sessions."""
+    """Deleting a loaded object causes no event, so middleware collects the request's sessions."""
     token = _sessions.set(WeakSet(known))
     try:
         yield
@@ -147,19 +140,20 @@ def tracking(known: Iterable[Any] = ()) -> Iterator[None]:
 def observing(own: object, sessions: Iterable[Any] = ()) -> Iterator[_Watch]:
     """Watch the block's writes outside the connection `own`. It may also use these sessions."""
     listen()
-    outer = _watch.get()
-    with tracking([*sessions, *(_sessions.get() or ())]):
-        token = _watch.set(watch := _Watch(own))
+    known = [*sessions, *(_sessions.get() or ())]
+    with tracking(known), _edits.recording(known) as edits:
+        token = _watch.set(watch := _Watch(own, edits))
         try:
             yield watch
         finally:
             watch.guarded = None
             _watch.reset(token)
-        pending = [(db, it) for db, it in _pending() if watch.has_changed(it)]
-    watch.left += [_changes.in_session(db, it) for db, it in pending]
+        edited = [db for db in edits.sessions if own is None or db.bind is not own]
+        used = {*edited, *(_sessions.get() or ())}
+    watch.left += [_changes.in_session(db, it) for db in used for it in edits.unflushed_in(db)]
     watch.left += [it for it in watch.changes if it.state == "open"]
-    if outer:
-        outer.changes += watch.left
+    if watch.outer:
+        watch.outer.changes += watch.left
 
 
 @asynccontextmanager
@@ -183,8 +177,3 @@ async def watching(own: object) -> AsyncIterator[list[Change]]:
 
 def unflushed(session: Any) -> list[object]:
     return [*session.new, *session.deleted, *filter(session.is_modified, session.dirty)]
-
-
-def _pending() -> list[tuple[Any, object]]:
-    sessions = list(_sessions.get() or ())
-    return [(session, instance) for session in sessions for instance in unflushed(session)]
