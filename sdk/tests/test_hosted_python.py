@@ -163,3 +163,39 @@ def test_eventlet_is_refused_only_beside_a_django_database(cluster, key):
     """
     assert run_program(program, cluster.endpoints[0], key, "django") == ["gevent", "gevent"]
     assert run_program(program, cluster.endpoints[0], key, "plain") == ["1", "1"]
+
+
+@on_demand
+def test_the_loaded_relations_of_a_sqlmodel_result_are_not_searched():
+    program = """if True:
+        import itertools, sys
+        from oncegate.testing import InMemoryClient
+        from sqlmodel import Field, Relationship, Session, SQLModel, create_engine
+
+        class Link(SQLModel, table=True):
+            order: int = Field(foreign_key="order.id", primary_key=True)
+            item: int = Field(foreign_key="item.id", primary_key=True)
+
+        class Order(SQLModel, table=True):
+            id: int | None = Field(None, primary_key=True)
+            items: list["Item"] = Relationship(back_populates="orders", link_model=Link)
+
+        class Item(SQLModel, table=True):
+            id: int | None = Field(None, primary_key=True)
+            orders: list[Order] = Relationship(back_populates="items", link_model=Link)
+
+        def count(*_, calls=itertools.count()):
+            if next(calls) > 10_000:
+                sys.exit("too many calls")
+
+        SQLModel.metadata.create_all(engine := create_engine("sqlite://"))
+        with Session(engine) as db, InMemoryClient() as client:
+            items = [Item() for _ in range(6)]
+            db.add_all(orders := [Order(items=items) for _ in range(6)])
+            db.commit()
+            assert all(len(item.orders) == 6 for order in orders for item in order.items)
+            sys.setprofile(count)
+            print(client.run("jobs", 1, 1, lambda grant: orders[0]) == {"id": orders[0].id})
+            sys.setprofile(None)
+    """
+    assert run_program(program) == ["True"]

@@ -57,6 +57,23 @@ class Card(pydantic.BaseModel):
     count: int = 1
 
 
+class Hinted(pydantic.Secret[str]):
+    def _display(self):
+        return "ends in " + self.get_secret_value()[-1]
+
+
+class Wallet(pydantic.BaseModel):
+    numbers: list[Hinted]
+
+
+class Envelope(pydantic.BaseModel):
+    _login: Login = Login(token="hidden")
+
+    @pydantic.model_serializer
+    def with_login(self):
+        return {"login": self._login}
+
+
 def cycle():
     (items := []).append(items)
     return items
@@ -75,6 +92,8 @@ REFUSED = {
     "result[0].logins[0].token is a secret": lambda: [Account(logins=[Login(token="hidden")])],
     "result.key is a secret": lambda: Card(key=b"hidden"),
     "result.pin is a secret": lambda: Card(pin=1),
+    "result.numbers[0] is a secret": lambda: Wallet(numbers=["hidden"]),
+    "result.login.token is a secret": Envelope,
     "result.extra (Future)": lambda: Login(token="", extra=future()),
 }
 
@@ -120,6 +139,30 @@ def test_results_that_json_holds_are_stored():
     for key, (result, stored) in enumerate(cases):
         client.run("jobs", key, 1, lambda grant, result=result: result)
         assert next_run(client, key) == stored
+
+
+def test_the_search_for_secrets_reads_no_object_twice():
+    reads = []
+
+    class Friends(list):
+        def __iter__(self):
+            assert id(self) not in reads
+            reads.append(id(self))
+            return super().__iter__()
+
+    class User(pydantic.BaseModel):
+        friends: object = None
+        blocked: object = pydantic.Field(None, exclude=True)
+
+        @pydantic.field_serializer("friends")
+        def count(self, friends):
+            return len(friends)
+
+    users = [User() for _ in range(6)]
+    for user in users:
+        user.friends, user.blocked = Friends(users), Friends(users)
+    assert InMemoryClient().run("jobs", "k", 1, lambda grant: users[0]) == {"friends": 6}
+    assert len(reads) <= len(users)
 
 
 def test_a_payload_with_a_secret_keeps_its_form():

@@ -58,26 +58,41 @@ def _failing_members(value: Any, convert: Callable[[Any], object]) -> Iterator[t
 
 
 def _masked_path(model: Any, form: object) -> str | None:
-    if not any(_is_secret(it) for _, it in _leaves(model)):
+    written = dict(_leaves(form))
+    texts = {it for it in written.values() if isinstance(it, str)}
+    if _MASK not in texts and not _holds_secret(model):
         return None
 
     # This dump lacks the secrets that a field excludes, or that a serializer always replaces.
     kept = model.model_dump(round_trip=True, by_alias=not validates_by_name(model))
-    written = dict(_leaves(form))
     for path, secret in _leaves(kept):
         # A serializer for JSON may reveal a secret, or move it.
-        places = [written[path]] if path in written else written.values()
-        if _is_secret(secret) and any(_is_mask_of(secret, it) for it in places):
+        places = [written[path]] if path in written else texts
+        if _is_secret(secret) and any(mask in places for mask in _masks_of(secret)):
             return path
     return None
+
+
+def _holds_secret(model: object) -> bool:
+    """Visits each object once, because a serializer may reduce a whole graph to a few IDs."""
+    seen: dict[int, object] = {}
+    unvisited = [model]
+    while unvisited:
+        value = unvisited.pop()
+        if _is_secret(value):
+            return True
+        if id(value) not in seen:
+            seen[id(value)] = value
+            unvisited += (member for _, member in _members(value))
+    return False
 
 
 def _is_secret(value: object) -> bool:
     return hasattr(type(value), "get_secret_value")
 
 
-def _is_mask_of(secret: Any, written: object) -> bool:
-    return written in (_MASK, str(secret)) and written != secret.get_secret_value()
+def _masks_of(secret: Any) -> list[str]:
+    return [mask for mask in (_MASK, str(secret)) if mask != secret.get_secret_value()]
 
 
 def _leaves(value: object, outer: tuple[int, ...] = ()) -> Iterator[tuple[str, Any]]:
@@ -93,7 +108,10 @@ def _members(value: Any) -> list[tuple[str, object]]:
     if isinstance(value, list | tuple | deque | Set):
         return [(f"[{index}]", item) for index, item in enumerate(value)]
     if is_model(type(value)):
-        value = vars(value) | (value.model_extra or {})
+        # An ORM keeps its loaded relations beside the fields.
+        stored = {name for name, field in type(value).model_fields.items() if not field.exclude}
+        fields = {name: it for name, it in vars(value).items() if name in stored}
+        value = fields | (value.model_extra or {})
     elif dataclasses.is_dataclass(value) and not isinstance(value, type):
         value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     return [(f".{name}", it) for name, it in value.items()] if isinstance(value, Mapping) else []
