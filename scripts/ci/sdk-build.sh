@@ -47,7 +47,7 @@ typescript_package() (
     ln -st node_modules "$tools"/node_modules/{bullmq,jest} \
         "$ONCEGATE_TOOLS"/callers/node_modules/{@grpc,@opentelemetry,axios,ky,playwright-core} \
         "$ONCEGATE_TOOLS"/node-hosts/node_modules/{@codegenie,connect-timeout,esbuild,serverless-http} \
-        "$orms"/{@nestjs,@prisma,drizzle-orm,knex,mysql2,postgres,postgres3,rxjs,stripe,typeorm}
+        "$orms"/{@nestjs,@prisma,drizzle-orm,effect,knex,mysql2,postgres,postgres3,rxjs,stripe,typeorm}
     sed s/postgresql/mysql/ postgresql.prisma >mysql.prisma
     # Generating needs no migration engine, so none is downloaded.
     for schema in *.prisma; do

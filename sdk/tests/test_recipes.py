@@ -148,6 +148,11 @@ def test_bullmq(env, provider, transfers):
     assert (provider.calls, len(provider.keys)) == (CALLS, len(AMOUNTS))
 
 
+def test_bullmq_jobs_and_pg_rows_are_typescript_results(env):
+    command = ["node", "--test-reporter=spec", "library-result-checks.js"]
+    subprocess.run(command, cwd=APP, env=env, check=True, timeout=TIMEOUT)
+
+
 def test_batch_consumer(env, provider, transfers):
     store = redis.Redis.from_url(env["REDIS_URL"], decode_responses=True)
     invalid = ["{", '{"id": 1.5, "amount": 0}', '{"id": "", "amount": 0}']

@@ -13,8 +13,8 @@ export interface Format {
 interface Place {
   name: string;
   path: string;
-  /** The value is in a private field, whose functions belong to the class and not to the result. */
-  isPrivate: boolean;
+  /** The value is in an instance or a JSON form, whose functions are no part of the result. */
+  skipsFunctions: boolean;
 }
 
 interface Convertible {
@@ -33,7 +33,7 @@ export function refusalOfWork(work: unknown): string | undefined {
 /** Throws `SerializationError` unless `encoded`, which stands for `result`, is data throughout. */
 export function dataOf(result: unknown, encoded: unknown, format: Format = {}): unknown {
   const converter = new Converter(format);
-  const data = converter.read(() => encoded, { name: "", path: "result", isPrivate: false });
+  const data = converter.read(() => encoded, { name: "", path: "result", skipsFunctions: false });
   const { failure } = converter;
   if (failure) throw new SerializationError(result, failure.cause, failure.path);
   return data ?? null;
@@ -62,7 +62,7 @@ class Converter {
     const value = hasForm ? (original as Convertible).toJSON(place.name) : original;
     if (tagOf(value) === "Promise" && has(value, "then")) ignoreRejection(value);
 
-    if (typeof value === "function" && place.isPrivate) return undefined;
+    if (place.skipsFunctions && isFunction(value) && !has(value, "then")) return undefined;
     if (typeof value === "bigint" && this.format.hasBigInt) return value;
     const loss = lossOf(value);
     if (loss) throw new TypeError(`it is ${loss}`);
@@ -74,27 +74,29 @@ class Converter {
     this.#seen.add(value);
     this.#parents.add(value);
     try {
-      if (Array.isArray(value)) return this.#itemsOf(value, place);
-      return this.#membersOf(this.format.select?.(value, original) ?? value, place);
+      // The JSON form of a lazy value, such as an Effect, has the functions that it has not run.
+      const isOfClass = hasForm ? !isLazy(original as object) : isInstance(value);
+      const skipsFunctions = place.skipsFunctions || (isOfClass && hasData(value));
+      const inner = { ...place, skipsFunctions };
+      if (Array.isArray(value)) return this.#itemsOf(value, inner);
+      return this.#membersOf(this.format.select?.(value, original) ?? value, inner);
     } finally {
       this.#parents.delete(value);
     }
   }
 
-  #itemsOf(list: unknown[], { path, isPrivate }: Place): unknown[] {
-    return Array.from({ length: list.length }, (_, index) =>
-      this.read(() => list[index], { name: String(index), path: `${path}[${index}]`, isPrivate }),
-    );
+  #itemsOf(list: unknown[], place: Place): unknown[] {
+    return Array.from({ length: list.length }, (_, index) => {
+      const path = `${place.path}[${index}]`;
+      return this.read(() => list[index], { ...place, name: String(index), path });
+    });
   }
 
   #membersOf(owner: object, place: Place): object {
-    const names = Object.keys(owner);
-    const hasPrivateFields = isInstance(owner) && names.some((name) => !name.startsWith("_"));
     const members: [string, unknown][] = [];
-    for (const name of names) {
+    for (const name of Object.keys(owner)) {
       const path = place.path + (IDENTIFIER.test(name) ? `.${name}` : `[${JSON.stringify(name)}]`);
-      const isPrivate = place.isPrivate || (hasPrivateFields && name.startsWith("_"));
-      members.push([name, this.read(() => Reflect.get(owner, name), { name, path, isPrivate })]);
+      members.push([name, this.read(() => Reflect.get(owner, name), { ...place, name, path })]);
     }
     return Object.fromEntries(members);
   }
@@ -143,7 +145,20 @@ function isScalar(value: object): boolean {
 
 function isInstance(value: object): boolean {
   const prototype = Object.getPrototypeOf(value) as object | null;
-  return prototype !== null && Object.getPrototypeOf(prototype) !== null;
+  return !Array.isArray(value) && prototype !== null && Object.getPrototypeOf(prototype) !== null;
+}
+
+/** An object that has nothing but functions only describes work. This calls no getter. */
+function hasData(owner: object): boolean {
+  return Object.keys(owner).some((name) => {
+    const member: unknown = Object.getOwnPropertyDescriptor(owner, name)?.value;
+    const items: unknown[] = Array.isArray(member) && member.length ? member : [member];
+    return !items.every(isFunction);
+  });
+}
+
+function isFunction(value: unknown): boolean {
+  return typeof value === "function";
 }
 
 /** The caller gets the promise with the error. Its own `then` could start a lazy query. */

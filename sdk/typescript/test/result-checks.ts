@@ -6,6 +6,7 @@ import { createServer } from "node:http";
 import { Readable } from "node:stream";
 import { test } from "node:test";
 
+import { Effect } from "effect";
 import { type Grant, IndeterminateError, NotReplayableError, SerializationError } from "oncegate";
 import { type Adapter, BlockedError, Journal } from "oncegate/journal";
 import { InMemoryClient } from "oncegate/testing";
@@ -99,6 +100,14 @@ const REFUSED: Record<string, () => unknown> = {
   "a promise in an entity": () => Object.assign(new Subscriber(), { _charge: pending() }),
   "a promise with a JSON form": () => ({ id: 1, charge: { then: pay, toJSON: () => "pending" } }),
   "a function beside data": () => ({ id: 1, _charge: pay }),
+  "a function beside an instance": () => ({ batch: new Batch(1), charge: pay }),
+  "an instance with only a function": () => new Batch(pay),
+  "an instance with only a list of functions": () => new Batch([pay, pay]),
+  "a JSON form with only a function": () => ({ toJSON: () => ({ charge: pay }) }),
+  "a promise in a JSON form": () => ({ toJSON: () => ({ id: 1, charge: pending() }) }),
+  "a callable query in an entity": () =>
+    Object.assign(new Subscriber(), { charge: Object.assign(() => 1, { then: pay }) }),
+  "an Effect": () => Effect.promise(pay),
   "a lazy iterable beside data": () => ({ id: 1, [Symbol.iterator]: payAll }),
   "a collection with private items": () => new Collection(),
   "a collection's iterator": () => new Map([[1, 2]]).values(),
@@ -144,6 +153,11 @@ const FINISHED: Record<string, [() => unknown, unknown]> = {
   "a missing member": [() => ({ id: 1, note: undefined }), { id: 1 }],
   "an entity with private fields": [() => new Subscriber(), { id: 1 }],
   "a collection with public items": [() => new Cart(), { items: [1] }],
+  "an entity with functions": [
+    () => Object.assign(new Subscriber(), { save: pay, hooks: { after: pay } }),
+    { id: 1, hooks: {} },
+  ],
+  "a JSON form with a function": [() => [{ toJSON: () => ({ id: 1, retry: pay }) }], [{ id: 1 }]],
   "one object in two places": [() => Array(2).fill({ id: 1 }), [{ id: 1 }, { id: 1 }]],
   "values with a JSON form": [
     () => [new Date(0), new URL("http://a/"), Buffer.of(7), Uint8Array.of(7), Object(7)],
