@@ -118,7 +118,10 @@ def node(name: str, origin: str) -> Iterator[Callable[[Json], Json]]:
 
 
 def _settings(command: Json) -> Json:
-    return {it: command[it] for it in ("deadline", "header") if it in command}
+    settings = {it: command[it] for it in ("deadline", "header") if it in command}
+    if "signIn" in command:
+        settings["is_sign_in"] = lambda page: page.url.path == command["signIn"]
+    return settings
 
 
 def _arguments(command: Json, stream: object) -> Json:

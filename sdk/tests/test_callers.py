@@ -12,7 +12,7 @@ import httpx
 import pytest
 from callers import BODY, Api, Front, Json, guide, node, with_asyncio, with_httpx, with_urllib3
 from harness import HERE, Server, free_ports, http, wait_for
-from oncegate.httpx import OutcomeUnknownError
+from oncegate.httpx import IdempotentTransport, OutcomeUnknownError
 
 Pay = Callable[..., Json]
 PYTHON = {"python": with_httpx, "asyncio": with_asyncio, "python-urllib3": with_urllib3}
@@ -23,6 +23,7 @@ fetches = pytest.mark.parametrize("client", ["typescript-fetch", "typescript-chr
 libraries = pytest.mark.parametrize("client", LIBRARIES)
 everyone = pytest.mark.parametrize("client", [*LIBRARIES, "python-urllib3"])
 PAID = {"status": 201, "text": "paid"}
+PAGE = {"status": 200, "text": "page"}
 ALICE = {"authorization": "Bearer alice"}
 OPERATIONS = """
 [[operation]]
@@ -195,14 +196,14 @@ def test_sign_in_page_is_no_outcome(pay: Pay, front: Front) -> None:
     assert "unknown" in pay()
 
 
-@fetches
+@wrappers
 def test_sign_in_that_guards_only_the_payment_is_no_outcome(pay: Pay, front: Front) -> None:
     page = (200, [("content-type", "text/html")], "")
     front.faults = [(302, [("location", "/accounts/login/?next=/pay")], ""), page]
     assert "unknown" in pay()
 
 
-@fetches
+@wrappers
 def test_handler_may_redirect_to_its_receipt(pay: Pay, front: Front, api: Api) -> None:
     for faults in ([], ["lose"]):
         front.faults = faults
@@ -216,25 +217,60 @@ def test_only_a_stored_redirect_is_an_outcome(pay: Pay, front: Front, api: Api) 
     front.faults = [(303, [("location", "/anmelden")], "")]
     assert (pay(), api.executions) == ({"unknown": front.keys[0], "status": 200}, 0)
 
-    # A handler that registers a user sends them to the sign-in page after its work.
     for faults in ([], ["lose"], [(307, [("location", "/pay")], "")]):
         front.faults = faults
-        api.replies = [(303, [("location", "/login")], "")]
-        assert pay() == {"status": 200, "text": "page"}
+        api.replies = [(303, [("location", "/anmelden")], "")]
+        assert pay() == PAGE
     assert api.executions == 3
+
+
+@libraries
+def test_stored_redirect_to_a_sign_in_page_is_unknown(pay: Pay, front: Front, api: Api) -> None:
+    for page in ("/login", "/accounts/login/?next=/pay", "/users/sign_in", "/login;jsessionid=1"):
+        api.replies = [(302, [("location", page)], "")]
+        assert pay() == {"unknown": front.keys[-1], "status": 200}
+
+    # The middleware of Next.js redirects with 307, so the sign-in page gets the POST.
+    api.replies = [(307, [("location", "/login")], ""), (200, [], "page")]
+    assert pay() == {"unknown": front.keys[-1], "status": 200}
+
+
+@pytest.mark.parametrize("client", ["python", "asyncio", "typescript-fetch"])
+def test_sign_in_page_may_lead_to_a_provider(pay: Pay, front: Front, api: Api) -> None:
+    front.faults = ["none", (302, [("location", "/authorize")], "")]
+    api.replies = [(302, [("location", "/login")], "")]
+    assert pay() == {"unknown": front.keys[0], "status": 200}
+
+
+@wrappers
+def test_only_an_account_request_may_end_at_the_sign_in_page(pay: Pay, api: Api) -> None:
+    accounts = ["/login", "/session", "/logout", "/users/sign_up", "/accounts/register/"]
+    accounts += ["/password/reset/7", "/reset-password?token=7", "/users/password"]
+    payments = ["/signup/pay", "/checkout/sessions", "/password-manager/buy", "/pay?from=/signup"]
+    api.replies = [(303, [("location", "/login")], "")] * len(accounts + payments)
+    assert [path for path in accounts + payments if pay(path) == PAGE] == accounts
 
 
 @pytest.mark.parametrize("client", ["python", "asyncio", "typescript-fetch"])
 def test_a_redirect_in_shadow_mode_is_an_outcome(pay: Pay, api: Api) -> None:
-    api.replies = [(303, [("location", "/receipt")], "")]
-    assert (pay("/observed"), api.executions) == ({"status": 200, "text": "page"}, 1)
+    api.replies = [(303, [("location", path)], "") for path in ("/receipt", "/login")]
+    assert (pay("/observed"), api.executions) == (PAGE, 1)
+    assert "unknown" in pay("/observed")
 
 
-@fetches
+@wrappers
 def test_declared_sign_in_page_decides(pay: Pay, front: Front, api: Api) -> None:
     api.replies = [(303, [("location", path)], "") for path in ("/anmelden", "/login")]
     assert pay(signIn="/anmelden") == {"unknown": front.keys[0], "status": 200}
     assert pay(signIn="/anmelden") == {"status": 200, "text": "page"}
+
+
+def test_a_failing_is_sign_in_leaves_the_outcome_unknown(front: Front, api: Api) -> None:
+    api.replies = [(303, [("location", "/receipt")], "")]
+    transport = IdempotentTransport(is_sign_in=lambda page: page.headers["absent"] == "")
+    with httpx.Client(transport=transport) as client, pytest.raises(OutcomeUnknownError) as raised:
+        client.post(f"{front.url}/pay", headers=ALICE, follow_redirects=True)
+    assert isinstance(raised.value.__cause__, KeyError)
 
 
 @pytest.mark.parametrize("client", ["typescript-fetch"])
@@ -294,6 +330,14 @@ def test_unprotected_requests_are_not_retried(pay: Pay, front: Front, api: Api) 
     api.replies = [(503, [], "busy")] * 2
     assert (pay(method="PUT"), front.keys) == ({"status": 503, "text": "busy"}, [None])
     assert (pay("/exempt"), api.executions) == ({"unknown": front.keys[1], "status": 503}, 2)
+
+
+@wrappers
+@pytest.mark.parametrize("path", ["/exempt"])
+def test_a_timeout_with_an_ignored_key_pays_once(pay: Pay, api: Api, path: str) -> None:
+    for executions, reply in enumerate([(503, [], "timeout"), (504, [], "timeout"), "fail"], 1):
+        api.replies = [reply]
+        assert ("unknown" in pay(path), api.executions) == (True, executions)
 
 
 def test_refused_connection_stays_an_httpx_error() -> None:

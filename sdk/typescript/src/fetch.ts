@@ -18,8 +18,8 @@ export interface FetchOptions {
    */
   refresh?: () => Promise<RequestInit["headers"] | void>;
   /**
-   * Whether the page at the end of a redirect asks the user to sign in. Pass it in a browser, which
-   * hides whether oncegate has stored the redirect.
+   * Whether the page at the end of a redirect asks the user to sign in. By default, the wrapper
+   * judges by the page's address, and by whether oncegate has stored the redirect.
    */
   isSignIn?: (page: Response) => boolean;
   /** Sends each attempt. The default is the global `fetch`. */
@@ -56,6 +56,13 @@ interface Verdict {
 const LOST: Verdict = { kind: "unknown", isRetryable: true };
 const STREAM = /^(text\/event-stream|application\/(x-ndjson|jsonl))/i;
 const SIGN_IN_PATH = /\/((log|sign)[-_]?(in|on)|sso|sessions?\/new)(\.\w+)?\/?$/i;
+/** The requests whose outcome is often the sign-in page. */
+const ACCOUNT_PATHS = [
+  SIGN_IN_PATH,
+  /\/((log|sign)[-_]?(out|off|up)|register|registration|passwords?)(\.\w+)?\/?$/i,
+  /(set|forgot)[-_/]?password|passwords?[-_/]?reset/i,
+  /^\/sessions?\/?$/i,
+];
 /** The gateway refuses this path, so no handler runs for it. */
 const RESERVED_PATH = "/.oncegate";
 const REDIRECTS = [301, 302, 303, 307, 308];
@@ -112,7 +119,8 @@ export function idempotentFetch(options: FetchOptions = {}): typeof fetch {
     const credentials = init?.credentials ?? given?.credentials;
     const isDiversion: CheckPage = (page, signal) =>
       isSignIn?.(page) ??
-      isDiverted(page, () => sendProbe(send, url, { ...rest, headers, credentials, signal }));
+      (looksLikeSignIn(page, url) ||
+        isDiverted(page, () => sendProbe(send, url, { ...rest, headers, credentials, signal })));
     return call.run(resend, isDiversion, key, ownKey !== undefined, refresh && renew);
   };
 }
@@ -289,16 +297,14 @@ async function classify(
   const { status, headers, redirected } = response;
   const problem = headers.get("idempotency-problem")?.split(/; */);
 
-  if (!problem && !isStored(headers) && status < 400) {
-    // A redirect that oncegate has not stored says nothing about the other attempts.
-    if (status >= 300) return { kind: "refusal", isRetryable: false };
-    if (redirected && (await isDiversion(response))) {
-      return { kind: "unknown", isRetryable: false };
-    }
+  // A redirect that oncegate has not stored says nothing about the other attempts.
+  if (!problem && !isStored(headers) && status >= 300 && status < 400) {
+    return { kind: "refusal", isRetryable: false };
   }
 
   if (problem ? problem.includes("executed=yes") : isStored(headers) || status < 400) {
-    return { kind: "outcome", isRetryable: false };
+    const isOtherPage = redirected && (await isDiversion(response));
+    return { kind: isOtherPage ? "unknown" : "outcome", isRetryable: false };
   }
   const isTransient = status > 501 || [408, 425, 429].includes(status);
   const isRetryable = problem?.includes("retryable=?1") ?? (isTransient && !isIgnored(headers));
@@ -313,17 +319,24 @@ function isStored(headers: Headers): boolean {
   return headers.has("idempotent-replayed") || headers.has("idempotency-expires");
 }
 
+/** oncegate also stores the redirect with which an API answers an expired session. */
+function looksLikeSignIn(page: Response, requestUrl: string): boolean {
+  const pathOf = (url: string): string => new URL(url, requestUrl).pathname.replace(/;.*/, "");
+  if (ACCOUNT_PATHS.some((it) => it.test(pathOf(requestUrl)))) return false;
+
+  // A sign-in page may redirect further, as to an identity provider.
+  const firstTarget = redirects.get(page)?.get("location") ?? page.url;
+  return [firstTarget, page.url].some((url) => SIGN_IN_PATH.test(pathOf(url)));
+}
+
 /** Whether a redirect has led to this page without an outcome of the request. */
 async function isDiverted(page: Response, probe: () => Promise<Response>): Promise<boolean> {
   const redirect = redirects.get(page);
-  if (redirect && isStored(redirect)) return false;
+  if (isStored(page.headers) || (redirect && isStored(redirect))) return false;
 
   // With a natural key, oncegate ignores the header, and may not mark a handler's redirect.
   if (redirect && !isIgnored(redirect)) return true;
   if (!/^text\/html/i.test(page.headers.get("content-type") ?? "")) return false;
-
-  // A sign-in may guard only some paths, which the probe misses, so its usual names fail closed.
-  if (SIGN_IN_PATH.test(page.url.replace(/\?.*/, ""))) return true;
 
   // A page that the caller also gets without any handler says nothing about this request.
   const control = await probe().catch(() => undefined);

@@ -3,6 +3,7 @@
 import random
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from typing import Literal, NamedTuple
@@ -10,6 +11,9 @@ from typing import Literal, NamedTuple
 import httpx
 
 from ._errors import OncegateError
+from ._sign_in import looks_like_sign_in
+
+IsSignIn = Callable[[httpx.Response], bool]
 
 _UNSENT = (
     httpx.ConnectError,
@@ -44,8 +48,13 @@ class Verdict(NamedTuple):
 class Call:
     """The attempts of one request, including those after a redirect."""
 
-    def __init__(self, key: str, is_own_key: bool, seconds: float) -> None:
+    def __init__(
+        self, key: str, is_own_key: bool, seconds: float, is_sign_in: IsSignIn | None
+    ) -> None:
         self.key, self._is_own_key = key, is_own_key
+        self._is_sign_in = is_sign_in
+        self._redirected: list[httpx.URL] = []
+        """The addresses that have answered with a redirect, starting with the request's own."""
         self.verdict = Verdict("refusal")
         self._deadline = time.monotonic() + seconds
         self._backoff = 0.1
@@ -68,7 +77,9 @@ class Call:
             self.verdict, self._response = _classify(result), result
             if result.request.method in ("POST", "PATCH"):
                 self._is_diverted = _is_diversion(result)
-            elif self._is_diverted and self.verdict.kind == "outcome":
+            if self.verdict.kind == "redirect":
+                self._redirected.append(result.request.url)
+            elif self.verdict.kind == "outcome" and self._redirected and self._is_other(result):
                 self.verdict = Verdict("unknown")
             pause = max(pause, _retry_after(result))
             # A handler sends these after its work, so the next request's refusal proves nothing.
@@ -86,14 +97,7 @@ class Call:
             self._remember()
         elif may_have_run:
             self._remember()
-            error = OutcomeUnknownError(self._advice)
-            error.key, error.last_response = self.key, self._response
-            if self._response is not None:
-                error.retry_after = _retry_after(self._response) or None
-                error.code = _problem(self._response)[0] or None
-                with suppress(httpx.DecodingError):
-                    self._response.read()
-            raise error from (last if isinstance(last, Exception) else None)
+            raise self._unknown() from (last if isinstance(last, Exception) else None)
         if isinstance(last, Exception):
             raise last
         return last
@@ -102,6 +106,26 @@ class Call:
         """A cancellation must keep its type, so it gets the key as a note."""
         self._remember()
         error.add_note(self._advice)
+
+    def _is_other(self, page: httpx.Response) -> bool:
+        """Whether the page at the end of the redirects is not the request's outcome."""
+        if self._is_sign_in is None:
+            request, *targets = *self._redirected, page.request.url
+            return self._is_diverted or looks_like_sign_in(request, targets)
+        try:
+            return self._is_sign_in(page)
+        except Exception as error:  # Any other type would say that nothing has run.
+            raise self._unknown() from error
+
+    def _unknown(self) -> OutcomeUnknownError:
+        error = OutcomeUnknownError(self._advice)
+        error.key, error.last_response = self.key, self._response
+        if self._response is not None:
+            error.retry_after = _retry_after(self._response) or None
+            error.code = _problem(self._response)[0] or None
+            with suppress(httpx.DecodingError):
+                self._response.read()
+        return error
 
     def _remember(self) -> None:
         with _unresolved_lock:

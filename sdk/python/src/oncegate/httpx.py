@@ -17,7 +17,7 @@ import anyio
 import httpx
 
 from ._journal.core.scope import next_request_key
-from ._retries import Call, OutcomeUnknownError
+from ._retries import Call, IsSignIn, OutcomeUnknownError
 
 __all__ = ["AsyncIdempotentTransport", "IdempotentTransport", "OutcomeUnknownError"]
 
@@ -36,6 +36,12 @@ class _Settings:
     header: str = "Idempotency-Key"
     new_key: Callable[[], str] = _random_key
     """Makes the key of a request that has none. A `Request` that is sent again keeps it."""
+    is_sign_in: IsSignIn | None = None
+    """Whether the page at the end of a redirect asks the user to sign in.
+
+    By default, the transport judges by the page's address, and by whether oncegate has stored the
+    redirect.
+    """
 
     def __post_init__(self) -> None:
         if not self.deadline > 0:
@@ -52,7 +58,7 @@ class _Settings:
         if key is None:
             key = self._key_in_step(request)
             request.headers[self.header] = key or self.new_key()
-        call = Call(request.headers[self.header], key is not None, self.deadline)
+        call = Call(request.headers[self.header], key is not None, self.deadline, self.is_sign_in)
         request.extensions = {**request.extensions, _CALL: call}
         return call
 
