@@ -333,7 +333,7 @@ def test_unprotected_requests_are_not_retried(pay: Pay, front: Front, api: Api) 
 
 
 @wrappers
-@pytest.mark.parametrize("path", ["/exempt"])
+@pytest.mark.parametrize("path", ["/exempt", "/observed"])
 def test_a_timeout_with_an_ignored_key_pays_once(pay: Pay, api: Api, path: str) -> None:
     for executions, reply in enumerate([(503, [], "timeout"), (504, [], "timeout"), "fail"], 1):
         api.replies = [reply]

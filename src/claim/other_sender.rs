@@ -48,7 +48,9 @@ pub(super) async fn reconsider(
                     let digest = RequestDigest::succeeding(claim.print.clone(), released.fence);
                     return Ok(Reviewed::Adopt { digest: Box::new(digest), basis: found.basis });
                 }
-                Access::NeedsNewKey => Mismatch::NeedsNewKey(Box::new(mismatch)),
+                Access::NeedsNewKey => {
+                    Mismatch::NeedsNewKey(Box::new(mismatch), store.log_id(&claim.name))
+                }
                 Access::Refused => mismatch,
             }
         }

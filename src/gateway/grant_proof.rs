@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderValue};
 use protocol::decide::{RecordStatus, standing};
 use protocol::record::Generation;
 use protocol::{Record, RecordName, Token};
@@ -16,10 +16,8 @@ use ring::digest::{Context, SHA256};
 use sha2::{Digest, Sha256};
 
 use crate::problem::Problem;
+pub(crate) use crate::request::naming::GRANT;
 use crate::store::Store;
-
-/// Carries the proof to the upstream.
-pub(crate) const GRANT: HeaderName = HeaderName::from_static("idempotency-grant");
 
 /// The proof that a request is sent under the grant with this token.
 pub(super) fn of(token: &Token) -> HeaderValue {

@@ -99,9 +99,11 @@ pub(crate) fn is_routine_cookie(name: &str) -> bool {
     cookies::is_routine(name) || Table::NEWEST.drops_cookie(name)
 }
 
-/// Whether a lowercase name has a word of credentials, even if another word decides its role.
+/// Whether a lowercase name has a word of credentials, even if another word decides its role. `key`
+/// alone is none, because `X-Project-Key` selects an account.
 pub(crate) fn has_credential_word(name: &str) -> bool {
-    meanings(name).any(|word| matches!(word, Word::Key | Word::Token))
+    let is_credential = |part| meanings(part).any(|word| matches!(word, Word::Key | Word::Token));
+    name.contains("api-key") || name.split("-key").any(is_credential)
 }
 
 fn meanings(name: &str) -> impl Iterator<Item = Word> {

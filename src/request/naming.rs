@@ -23,6 +23,8 @@ mod unprotected;
 use std::sync::Arc;
 use std::time::Instant;
 
+use http::HeaderName;
+
 pub(crate) use call::Call;
 pub(crate) use caller::Caller;
 use candidates::FormerKeys;
@@ -39,6 +41,9 @@ use crate::net::offload;
 use crate::problem::{Code, Problem};
 use crate::schemes::ClusterPolicy;
 use crate::store::Store;
+
+/// Carries the proof that a gateway holds the key of a request that it sends.
+pub(crate) const GRANT: HeaderName = HeaderName::from_static("idempotency-grant");
 
 /// A search for one request's record.
 #[derive(Clone, Copy)]

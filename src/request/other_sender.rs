@@ -64,12 +64,13 @@ impl Access {
     }
 }
 
-/// Adds the cure of [`Access::NeedsNewKey`] to a refusal.
-pub(crate) fn with_new_key_cure(problem: Problem) -> Problem {
+/// Adds the cure of [`Access::NeedsNewKey`] to a refusal. No queue lists a released record, so the
+/// error's `instance` leads to it.
+pub(crate) fn with_new_key_cure(problem: Problem, log_id: &str) -> Problem {
     let detail = format!(
         "{}. The key has been released for its first sender alone; an operator who knows that the \
          request was not executed can free it with `oncegate records resolve --released --new-key`",
         problem.detail()
     );
-    problem.with_detail(&detail)
+    problem.with_detail(&detail).about(log_id)
 }

@@ -190,19 +190,23 @@ fn guests_beside_forward_auth(root: &Section<'_>, policy: &Policy) {
         ForwardTenant::Header(_) => None,
     };
     for operation in authenticated(policy).filter(|it| policy.auth.needs_shared_keys(&it.callers)) {
-        if operation.callers.shares_keys && users == operation.callers.anonymous_tenant() {
+        let shares_keys =
+            operation.callers.shares_keys && users == operation.callers.anonymous_tenant();
+        // All users would compete for one natural key.
+        if shares_keys || !operation.keys.natural.is_empty() {
             continue;
         }
         let sharing = users.map_or_else(String::new, |tenant| {
             format!(
-                "give the operation tenant = \"{tenant}\" and isolate = \"tenant\", so that its \
-                 users and guests share keys but no responses, or "
+                ". Or give the operation tenant = \"{tenant}\" and isolate = \"tenant\", but only \
+                 once every node and gateway runs 0.14.0 or later, because an earlier release then \
+                 replays one user's response to another"
             )
         });
         let message = format!(
             "{}: a user who loses the session cookie would count as a guest with other keys, and \
-             the retry would execute again; {sharing}remove its \"tenant\", or use \
-             credentials = \"rotating\" in [auth.passthrough]",
+             the retry would execute again; remove its \"tenant\", or use \
+             credentials = \"rotating\" in [auth.passthrough]{sharing}",
             label(operation)
         );
         root.findings.error(&root.place("auth"), "anonymous-then-cookie", message);

@@ -262,6 +262,7 @@ fn guests_beside_forward_auth_with_a_cookie_must_share_its_keys() {
         ("tenant_header = 'X-Org'", "cookie:id", SHARED, true),
         ("tenant = 'app'", "cookie:id", SHARED, false),
         ("tenant = 'app'", "cookie:id", "", false),
+        ("tenant = 'app'", "cookie:id", "tenant = 'app'\nnatural_key = ['/plan']", false),
         ("tenant = 'app'", "header:Authorization", "tenant = 'app'", false),
     ] {
         let text = format!(

@@ -162,3 +162,16 @@ async fn stored_policy_still_refuses_the_retry_of_a_guest_who_has_gained_a_cooki
     expect(&served, &[("x-door: 1", EXECUTED), ("cookie: sid=1", REUSED)]).await;
     assert_eq!(post(&served, "cookie: sid=1", "other").await.status(), 422);
 }
+
+#[tokio::test]
+async fn users_beside_guests_share_no_response_even_before_the_feature_version() {
+    let endpoint = Stub::scripted(["alice", "bob", "alice"].map(approve)).await;
+    let policy = forward(&endpoint, "timeout = '30s'")
+        .replace("tenant_header = 'X-Org'", "tenant = 'app'")
+        + "[[operation]]\nmatch = 'POST /orders'\ntenant = 'app'\nisolate = 'tenant'";
+    let (served, _api) = start(&policy).await;
+    served.backend.set_feature_version(FIRST_TABLE);
+    let steps =
+        [("cookie: sid=a", EXECUTED), ("cookie: sid=b", REUSED), ("cookie: sid=c", REPLAYED)];
+    expect(&served, &steps).await;
+}

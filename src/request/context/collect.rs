@@ -146,9 +146,9 @@ impl<'a> Collector<'a> {
         context.ignores_subject = shares_responses;
 
         let subject = match credential.strip_prefix(JWT_PREFIX) {
-            _ if self.table == Table::FIRST && (is_named || shares_responses) => return,
+            _ if self.table == Table::FIRST && shares_responses => return,
             Some(subject) => subject,
-            None if is_named => credential,
+            None if is_beside_guests || (is_named && self.table >= Table::SECOND) => credential,
             None => return,
         };
         if name.scope().is_none_or(|scope| scope.credential.is_none()) {

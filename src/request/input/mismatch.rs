@@ -29,8 +29,8 @@ pub(crate) enum Mismatch {
     },
     /// Another sender has the key, which may become free in this time.
     Pending(Millis),
-    /// The key was released for another sender.
-    NeedsNewKey(Box<Self>),
+    /// The record with this log ID was released for another sender.
+    NeedsNewKey(Box<Self>, String),
 }
 
 impl Mismatch {
@@ -47,7 +47,9 @@ impl Mismatch {
         let unproven = |detail| Problem::new(Code::KeyReused, detail).may_have_executed();
         match self {
             Self::Pending(left) => Problem::in_progress(left),
-            Self::NeedsNewKey(mismatch) => with_new_key_cure(mismatch.report(request)),
+            Self::NeedsNewKey(mismatch, log_id) => {
+                with_new_key_cure(mismatch.report(request), &log_id)
+            }
             Self::Operation => Problem::other_operation(),
             Self::Credential => other_credential(request),
             Self::Context(differences) => differences.report(|| request.route()),

@@ -10,9 +10,9 @@ use cluster::RecordLookup;
 use protocol::Record;
 use protocol::fingerprint::OutlineKey;
 use protocol::next::Operation;
-use protocol::record::Generation;
+use protocol::record::{Generation, State};
 
-use super::{Caller, Located, Search};
+use super::{Caller, GRANT, Located, Search};
 use crate::auth::tenant::{Credentials, Identity};
 use crate::config::CallerKind;
 use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, is_user};
@@ -38,11 +38,16 @@ impl Search<'_> {
         let route = located.subject.settings(self.policy).ok()?;
         let guests = route.settings.callers.anonymous_tenant()?;
         let own = &located.record.identity;
+        // Any two callers may have one natural key, and the policy gives each a record for it.
+        let may_be_user = route.settings.keys.natural.is_empty();
 
         let head = match self.caller {
             Caller::Client { head, identity: Ok(_), .. } => head,
             Caller::Application { user: Some(_), .. }
-                if !route.settings.callers.needs_credential =>
+                if may_be_user
+                    && !route.settings.callers.needs_credential
+                    // A gateway in front has compared the request, and may hold it as a guest's.
+                    && !located.subject.request()?.headers.contains_key(GRANT) =>
             {
                 let identity = Identity { credential: ANONYMOUS_CREDENTIAL.into(), ..own.clone() };
                 return Some(Guest { identity, has_only_cookies: false });
@@ -56,7 +61,7 @@ impl Search<'_> {
             && route.key_space(&own.credential) == route.key_space(ANONYMOUS_CREDENTIAL);
 
         let identity = Identity { tenant: guests.into(), credential: ANONYMOUS_CREDENTIAL.into() };
-        ((is_user(&own.credential) || has_only_cookies) && !shares_keys)
+        (((may_be_user && is_user(&own.credential)) || has_only_cookies) && !shares_keys)
             .then_some(Guest { identity, has_only_cookies })
     }
 
@@ -74,7 +79,9 @@ impl Search<'_> {
 
         let found = self.read_record(&of_guest).await?;
         let Some(stored) = found.record.as_ref().and_then(Record::occupant) else { return Ok(()) };
-        let may_be_retry = guest.has_only_cookies || self.repeats(of_guest, stored).await?;
+        let log_id = of_guest.store.log_id(&of_guest.record.name);
+        let may_be_retry = guest.has_only_cookies
+            || (!is_rejected(stored) && self.repeats(of_guest, stored).await?);
         if !may_be_retry {
             return Ok(());
         }
@@ -95,7 +102,7 @@ impl Search<'_> {
                 let is_derived = own.record.has_derived_key();
                 match Access::to(released, &released.print, operation, is_derived) {
                     Access::Free => return Ok(()),
-                    Access::NeedsNewKey => with_new_key_cure(withheld()),
+                    Access::NeedsNewKey => with_new_key_cure(withheld(), &log_id),
                     Access::Refused => withheld(),
                 }
             }
@@ -125,6 +132,12 @@ impl Search<'_> {
         });
         Ok(repeats.await)
     }
+}
+
+/// Whether the API has refused the guest, perhaps by asking them to sign in.
+fn is_rejected(generation: &Generation) -> bool {
+    let State::Done { revisions, .. } = &generation.state else { return false };
+    revisions.last().is_some_and(|latest| latest.response.status / 100 == 4)
 }
 
 fn withheld() -> Problem {

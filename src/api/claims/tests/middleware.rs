@@ -97,6 +97,17 @@ async fn a_grant_that_expired_unseen_can_be_released() {
 }
 
 #[tokio::test]
+async fn user_whom_a_gateway_in_front_holds_as_a_guest_is_no_guests_retry() {
+    let served = serve_policy(&format!("[defaults]\ntenant = 'A'\n{POLICY}"));
+    assert_eq!(served.call("/http", request("", "1")).await.status, 201);
+    assert_eq!(served.call("/http", request("alice", "2")).await.body["response"]["status"], 409);
+
+    let headers = json!([["Idempotency-Key", "k"], ["Idempotency-Grant", "proof"]]);
+    let relayed = with(request("alice", "3"), "headers", headers);
+    assert_eq!(served.call("/http", relayed).await.status, 201);
+}
+
+#[tokio::test]
 async fn claim_of_a_key_that_a_guest_used_may_have_executed() {
     let served = serve_policy(&format!("[defaults]\ntenant = 'A'\n{POLICY}"));
     assert_eq!(served.call("/http", request("", "1")).await.status, 201);
