@@ -101,6 +101,9 @@ pub const SAFER_MISSES: u16 = 22;
 /// Adds the second table of names, and claims that succeed a released request in another context.
 pub const SUCCESSORS: u16 = 23;
 
+/// Adds the time of a lookup's first hit to its record.
+pub const KEPT_HITS: u16 = 23;
+
 /// The newest version that this release supports. It is also its wire version.
 pub const SUPPORTED: u16 = SUCCESSORS;
 

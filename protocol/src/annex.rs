@@ -64,13 +64,15 @@ pub struct Trail {
     /// How many such lookups there were.
     pub lookups: u32,
     /// Whether the API's latest answer was [inconclusive](LookupResult::Inconclusive) or
-    /// [ambiguous](LookupResult::Ambiguous), whatever errors followed. The request may have run
-    /// there, or still be running.
+    /// [ambiguous](LookupResult::Ambiguous), whatever errors followed, or any answer was a hit. The
+    /// request may have run there, or still be running.
     pub may_be_pending: bool,
     /// Whether a held generation stays when its shard leaves the quarantine.
     pub outlasts_quarantine: bool,
     /// For how long after the grant its holder [waits for a late response](super::Command::Listen).
     pub listens_for: Millis,
+    /// When a lookup first matched `found`. Only an operator can then release the generation.
+    pub found_at: Option<Timestamp>,
 }
 
 /// Makes a generation stand for a tombstone.
@@ -151,6 +153,11 @@ impl Generation {
     /// What happened after the outcome became unknown, if that was recorded.
     pub fn trail(&self) -> Option<&Trail> {
         self.trail.as_deref()
+    }
+
+    /// Whether a lookup has [found](Trail::found_at) an outcome with this request's values.
+    pub fn has_hit(&self) -> bool {
+        self.trail().is_some_and(|trail| trail.found_at.is_some())
     }
 
     /// Whether this is an unresolved claim on a key that the backup of a restored shard lacks.

@@ -31,6 +31,7 @@ envelope! { struct Trail {
     indeterminate_since, lookup, lookups, may_be_pending;
     1 @ 8 => outlasts_quarantine,
     2 @ 20 => listens_for,
+    3 @ 23 => found_at,
 }}
 
 envelope! { struct RecordPolicy {

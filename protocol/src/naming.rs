@@ -120,6 +120,15 @@ pub enum Qualifier {
         /// The restore epoch of that quarantine.
         epoch: u8,
     },
+    /// Like `LookedUp`, if this lookup or an earlier one has matched `found`. Needs feature version
+    /// 23.
+    Hit {
+        /// The fence that was looked up.
+        #[serde(serialize_with = "crate::envelope::since::<23, _, _>")]
+        fence: Fence,
+        /// The lookup.
+        lookup: Lookup,
+    },
 }
 
 /// What a replica that has applied the barrier knows about a name.
@@ -215,7 +224,7 @@ impl Qualifier {
         let generation = record?.generation()?;
         let updated = match *self {
             Self::RaiseRetention(retention) => raised(generation, retention)?,
-            Self::KeepDetails | Self::LookedUp { .. }
+            Self::KeepDetails | Self::LookedUp { .. } | Self::Hit { .. }
                 if standing(now, record) != RecordStatus::Indeterminate =>
             {
                 return None;
@@ -229,6 +238,12 @@ impl Qualifier {
             Self::KeepDetails => traced(generation, now, None),
             Self::LookedUp { fence, lookup } if fence == generation.fence => {
                 traced(generation, now, Some(lookup))
+            }
+            Self::Hit { fence, lookup } if fence == generation.fence => {
+                traced(generation, now, Some(lookup)).with_trail(|trail| {
+                    trail.found_at.get_or_insert(lookup.at);
+                    trail.may_be_pending = true;
+                })
             }
             _ => return None,
         };
@@ -257,7 +272,7 @@ fn traced(generation: &Generation, now: Timestamp, lookup: Option<Lookup>) -> Ge
         match lookup.result {
             LookupResult::Inconclusive | LookupResult::Ambiguous => trail.may_be_pending = true,
             LookupResult::NotFound | LookupResult::Unproven | LookupResult::Declined => {
-                trail.may_be_pending = false
+                trail.may_be_pending = trail.found_at.is_some()
             }
             LookupResult::Error | LookupResult::Skipped => {}
         }

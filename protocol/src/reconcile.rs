@@ -18,6 +18,8 @@
 //!   completion, an operator or another leader's verdict.
 //! - Count only explicit, consecutive misses. *Prevents:* an outage of the API releases executed
 //!   keys.
+//! - After a hit, count no miss. The record keeps the hit, and its shard refuses such a release.
+//!   *Prevents:* a lagging replica or a refund hides the charge, and the retry charges again.
 //! - Release a held key, or a fence of an earlier restore epoch, only by a lookup that finds every
 //!   generation. *Prevents:* the key executed in a generation that the backup lacks.
 //! - If a holder that would have waited for a late response has let its lease lapse, count misses
@@ -98,6 +100,7 @@ pub struct Reconciliation {
     backoff: Millis,
     confirmations: u32,
     is_held: bool,
+    has_hit: bool,
 }
 
 impl Generation {
@@ -155,6 +158,7 @@ impl Reconciliation {
             backoff: BACKOFF_MIN,
             confirmations: 0,
             is_held: generation.is_held(),
+            has_hit: generation.has_hit(),
         }
     }
 
@@ -168,6 +172,16 @@ impl Reconciliation {
     /// Discards the misses counted so far, because another lookup has contradicted them.
     pub const fn restart_confirmations(&mut self) {
         self.confirmations = 0;
+    }
+
+    /// Notes a match of `found` that is no [`Finding`] of this reconciliation.
+    pub const fn note_hit(&mut self) {
+        self.has_hit = true;
+    }
+
+    /// Whether a lookup has matched `found`, so that no miss releases the key.
+    pub const fn has_hit(&self) -> bool {
+        self.has_hit
     }
 
     /// The fence that a verdict applies to.
@@ -222,6 +236,7 @@ impl Reconciliation {
         finding: Finding,
         release: Option<ReleasePolicy>,
     ) -> Option<Verdict> {
+        self.has_hit |= matches!(finding, Finding::Found(_) | Finding::Ambiguous);
         let confirmed = std::mem::take(&mut self.confirmations);
         self.due_at = read.time.plus(self.backoff);
         self.backoff = self.backoff.times(2).min(BACKOFF_MAX);
@@ -237,7 +252,7 @@ impl Reconciliation {
         let release = match finding {
             Finding::Found(response) => return Some(Verdict::Completed(response)),
             Finding::Ambiguous | Finding::Inconclusive => return None,
-            Finding::NotFound => release?,
+            Finding::NotFound => release.filter(|_| !self.has_hit)?,
         };
         let counts_from = self.granted_at.plus(release.after.max(self.drain)).plus(self.overtime);
         if read.time < counts_from {

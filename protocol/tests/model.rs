@@ -10,6 +10,8 @@
 
 #[path = "model/attribution.rs"]
 mod attribution;
+#[path = "model/hits.rs"]
+mod hits;
 #[path = "model/lineage.rs"]
 mod lineage;
 #[path = "model/mod.rs"]

@@ -51,6 +51,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/resources.js",
     "pages/search.js",
     "record-state.js",
+    "release.js",
     "repairs.js",
     "sign-in.js",
     "steps.js",

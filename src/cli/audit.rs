@@ -43,6 +43,9 @@ pub(super) struct AuditArgs {
     /// Only this action, such as record.resolve, or this group, such as policy
     #[arg(long)]
     action: Option<String>,
+    /// Only decisions with this verdict, such as released or completed
+    #[arg(long)]
+    verdict: Option<String>,
     /// Only actions of this admin
     #[arg(long, value_name = "NAME")]
     by: Option<String>,
@@ -133,6 +136,7 @@ fn fetch(
 ) -> Result<Option<String>, CliError> {
     let filters = [
         ("action", &args.action),
+        ("verdict", &args.verdict),
         ("by", &args.by),
         ("tenant", &args.tenant),
         ("record", &args.record),

@@ -224,6 +224,9 @@ struct RejectArgs {
     /// Record ID from `oncegate records list`
     #[arg(long, value_name = "ID")]
     record: String,
+    /// Reject only the request with this ID, and none that has replaced it
+    #[arg(long, value_name = "ID")]
+    request: Option<String>,
     /// Why; recorded in the audit log
     #[arg(long)]
     reason: String,
@@ -348,7 +351,11 @@ fn look_up(args: &LookupArgs) -> Result<(), CliError> {
 }
 
 fn reject(args: &RejectArgs) -> Result<(), CliError> {
-    let body = RejectBody { record: args.record.clone(), reason: args.reason.clone() };
+    let body = RejectBody {
+        record: args.record.clone(),
+        reason: args.reason.clone(),
+        rejects: args.request.clone(),
+    };
     let response = args.api.post("/v1/admin/records/reject", body)?;
     match args.api.json {
         true => println!("{response}"),

@@ -1,6 +1,7 @@
 //! Keys, their records and how operators resolve them.
 
 pub(crate) mod claims_api;
+mod decisions;
 pub(crate) mod default_quota;
 pub(crate) mod entry_points;
 mod error_pages;

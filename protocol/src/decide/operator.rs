@@ -1,7 +1,7 @@
 //! Operator and upstream service commands: resolve, correct, forget, revise and erase. `None` means
 //! the command is stale.
 
-use crate::command::{Outcome, Verdict};
+use crate::command::{Outcome, ReleaseEvidence, Verdict};
 use crate::lease::{FORGET_WAIT, Fence};
 use crate::lineage::Handover;
 use crate::record::{Generation, HISTORY_MAX, REVISIONS_MAX, Resolution, Revision, State};
@@ -41,6 +41,9 @@ pub(super) fn resolve(
     let Some(generation) = current(row).or(free) else { return Some(conflict) };
     if generation.fence != fence {
         return None;
+    }
+    if *decree.verdict == Verdict::Released(ReleaseEvidence::Lookup) && generation.has_hit() {
+        return Some(conflict);
     }
     let early = released && free.is_none() && context.now < generation.drained_at();
     let is_unfinished = matches!(row, Row::Indeterminate(_))

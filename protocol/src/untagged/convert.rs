@@ -105,7 +105,7 @@ impl From<new::Record> for old::Record {
 impl From<old::Trail> for new::Trail {
     fn from(it: old::Trail) -> Self {
         fields!(it => [indeterminate_since, lookup, lookups, may_be_pending]
-            outlasts_quarantine: false, listens_for: Default::default())
+            outlasts_quarantine: false, listens_for: Default::default(), found_at: None)
     }
 }
 

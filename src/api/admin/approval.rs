@@ -137,6 +137,9 @@ pub(crate) struct RejectBody {
     pub(crate) record: String,
     /// Recorded in the audit log.
     pub(crate) reason: String,
+    /// The `id` of the pending request. If another has replaced it, nothing is rejected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rejects: Option<String>,
 }
 
 impl PendingApproval {
@@ -242,12 +245,7 @@ impl<'a> Proposal<'a> {
         let StoredRequest { request, user, response } = match (pending, self.approves) {
             (None, None) => self.store(backend, call, target, &slot).await?,
             (Some(stored), named) if named.is_none_or(|id| id == stored.request.id) => stored,
-            _ => {
-                return Err(conflict(
-                    "no request with this ID awaits approval: it is mistyped, or was withdrawn, \
-                     rejected or has expired; nothing was changed",
-                ));
-            }
+            _ => return Err(stale_request()),
         };
         self.require_same(&request, response)?;
         if call.admin.is_same(&request.by, user.as_ref()) {
@@ -484,6 +482,9 @@ pub(in crate::api) async fn reject(
     let none = || conflict("this record has no request that awaits approval");
     let slot = Slot::read(&api.backend, &target, call.deadline).await?.ok_or_else(none)?;
     let (fence, stored) = slot.load(&api.backend, call.deadline).await?.ok_or_else(none)?;
+    if body.rejects.as_ref().is_some_and(|id| *id != stored.request.id) {
+        return Err(stale_request());
+    }
     target.learn_operation(call.policy, &api.backend, call.deadline).await?;
     let entry = call.record_entry(&api.backend, &target, "approval.reject", reason).await?;
     let entry = slot.describe(entry, stored.request.action);
@@ -512,6 +513,13 @@ fn not_applied(outcome: &Outcome, now: Timestamp) -> Problem {
     Problem::of_outcome(outcome, now).filter(|_| !raced).unwrap_or_else(|| {
         conflict("a request for approval was just made or rejected; retry in a few seconds")
     })
+}
+
+fn stale_request() -> Problem {
+    conflict(
+        "no request with this ID awaits approval: it is mistyped, or was withdrawn, rejected or \
+         has expired; nothing was changed",
+    )
 }
 
 fn conflict(detail: &'static str) -> Problem {

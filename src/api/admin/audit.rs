@@ -9,6 +9,7 @@ use cluster::Client;
 use cluster::meta::AuditId;
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
 use super::from_id;
@@ -29,7 +30,8 @@ const LIMIT_MAX: usize = 1000;
 /// How long one request looks for matching entries.
 const SCAN_TIME: Duration = Duration::from_secs(1);
 
-/// Pagination and filters. An entry must match every filter.
+/// Pagination and filters. An entry must match every filter. Names are compared without regard to
+/// case and surrounding spaces.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -40,6 +42,8 @@ struct AuditQuery {
     after: Option<String>,
     /// An action such as `record.resolve`, or a group such as `record`.
     action: Option<String>,
+    /// `completed`, `corrected` or `released`, or a verdict on a step.
+    verdict: Option<String>,
     by: Option<String>,
     tenant: Option<String>,
     /// A record's ID.
@@ -95,7 +99,10 @@ pub(in crate::api) async fn list_audit(
 ) -> Result<Response, Problem> {
     let admin = api.tenant_admin(request.headers(), Role::Viewer).await?;
     let query: AuditQuery = extract::query(request.uri())?;
-    query.tenant.iter().try_for_each(|tenant| admin.require_tenant(tenant))?;
+    let mut own_tenants = admin.tenants(Role::Viewer).into_iter().flatten();
+    if !own_tenants.any(|own| is_wanted(query.tenant.as_deref(), Some(own))) {
+        query.tenant.iter().try_for_each(|tenant| admin.require_tenant(tenant))?;
+    }
     let scan = Scan::new(&api.backend, &query, &admin)?;
     Ok(rendered(&match api.backend.client() {
         Some(client) => scan.run(client).await?,
@@ -112,7 +119,7 @@ impl<'a> Scan<'a> {
         let instant = |name, text: &Option<String>| instant(name, text.as_deref(), backend.time());
         let until = instant("until", &query.until)?.map(|at| AuditId::new(at, 0));
         let after = query.after.as_deref().map(parse_id).transpose()?;
-        let record = query.record.as_deref().map(from_id).transpose()?;
+        let record = query.record.as_deref().map(str::trim).map(from_id).transpose()?;
         Ok(Self {
             query,
             admin,
@@ -156,7 +163,7 @@ impl<'a> Scan<'a> {
     }
 
     fn matches(&self, entry: &Entry) -> bool {
-        let AuditQuery { action, by, tenant, .. } = self.query;
+        let AuditQuery { action, verdict, by, tenant, .. } = self.query;
         let is_visible = match &entry.tenant {
             Some(tenant) => self.admin.may_access(tenant),
             None => self.admin.is_unrestricted(),
@@ -164,11 +171,17 @@ impl<'a> Scan<'a> {
         let group = entry.action.split('.').next().unwrap_or_default();
         let log_id = entry.log_id.as_ref();
         is_visible
-            && action.as_ref().is_none_or(|it| *it == entry.action || it == group)
-            && by.as_ref().is_none_or(|it| *it == entry.by)
-            && (tenant.is_none() || *tenant == entry.tenant)
+            && [&*entry.action, group].iter().any(|it| is_wanted(action.as_deref(), Some(it)))
+            && is_wanted(verdict.as_deref(), entry.details.get("verdict").and_then(Value::as_str))
+            && is_wanted(by.as_deref(), Some(&entry.by))
+            && is_wanted(tenant.as_deref(), entry.tenant.as_deref())
             && self.log_ids.as_ref().is_none_or(|ids| log_id.is_some_and(|it| ids.contains(it)))
     }
+}
+
+fn is_wanted(filter: Option<&str>, value: Option<&str>) -> bool {
+    let plain = |text: &str| text.trim().to_lowercase();
+    filter.is_none_or(|filter| value.map(plain) == Some(plain(filter)))
 }
 
 /// The record's ID already reveals this to whoever may see the entry.

@@ -36,11 +36,23 @@ const TIME_MAX: Duration = Duration::from_millis(800);
 /// index. A larger one is scanned for them only on request.
 const SMALL_STORE_BYTES: u64 = 16 << 20;
 
+const LOG_ID_DIGITS: usize = 16;
+
 /// Early matches only save time, so a search goes on without them if a shard does not respond.
 const EARLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A value that a record must have, as one of these kinds.
 type Needle<'a> = (&'static [Kind], &'a str);
+
+/// The kinds of a search for any value, which also matches the IDs of a record itself.
+const ANY_KIND: &[Kind] = &[
+    Kind::Reference,
+    Kind::Parameter,
+    Kind::Key,
+    Kind::RequestId,
+    Kind::TraceId,
+    Kind::DerivedKey,
+];
 
 /// The records of one step, and the position after it unless its stage has ended.
 type Step = (Vec<(RecordName, Record)>, Option<(Timestamp, RecordName)>);
@@ -276,14 +288,14 @@ pub(super) async fn of_only_caller(
 
 /// The values that a query searches for. The first is looked up in the index.
 pub(super) fn needles(query: &ListQuery) -> Vec<Needle<'_>> {
-    use Kind::{DerivedKey, Key, Parameter, Reference, RequestId, TraceId};
+    use Kind::{DerivedKey, Key, Reference, RequestId, TraceId};
 
     let given: [(&'static [Kind], _); 5] = [
         (&[RequestId], &query.request_id),
         (&[TraceId], &query.trace_id),
         (&[Reference], &query.reference),
         (&[Key, DerivedKey], &query.key),
-        (&[Reference, Parameter, Key, RequestId, TraceId, DerivedKey], &query.q),
+        (ANY_KIND, &query.q),
     ];
     given.into_iter().filter_map(|(kinds, value)| Some((kinds, value.as_deref()?))).collect()
 }
@@ -324,10 +336,21 @@ pub(super) fn first_match(
             kinds.contains(&Kind::RequestId)
                 && instance::log_id_of(value).is_some_and(|id| id == backend.log_id(name))
         };
-        found.max().or_else(|| (by_name() || by_step() || by_instance()).then_some(false))
+        let by_id = || *kinds == ANY_KIND && has_id(backend, name, record, value.trim());
+        found
+            .max()
+            .or_else(|| (by_name() || by_step() || by_instance() || by_id()).then_some(false))
     };
     let (first, others) = needles.split_first()?;
     matches(first).filter(|_| others.iter().all(|needle| matches(needle).is_some()))
+}
+
+/// Whether `text` is the record's ID, its log ID or its journal.
+fn has_id(backend: &Store, name: &RecordName, record: &Record, text: &str) -> bool {
+    let journal = record.generation().and_then(|generation| generation.journal.as_deref());
+    (text.len() == LOG_ID_DIGITS && text == backend.log_id(name))
+        || by_name::names_of_id(backend, text).contains(name)
+        || journal.is_some_and(|journal| journal.to_string() == text)
 }
 
 /// A report gives its record a lineage, so the scan sees it after it has left the queue.

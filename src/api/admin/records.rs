@@ -104,9 +104,12 @@ pub(crate) struct ReconcilerView<'a> {
     /// Absent if no further lookup is planned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_at: Option<String>,
-    /// Whether the API's latest answer was inconclusive or ambiguous. A release may then execute
-    /// the request twice.
+    /// Whether the API's latest answer was inconclusive or ambiguous, or `found_at` is set. A
+    /// release may then execute the request twice.
     pub(crate) may_be_pending: bool,
+    /// When a lookup first matched `found`. Only an operator can then release the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) found_at: Option<String>,
 }
 
 /// A record's ID, scope and key.
@@ -469,6 +472,7 @@ fn reconciler(record: &Record, max_age: Option<Millis>) -> Option<ReconcilerView
         answer: serde_json::from_slice(generation.lookup_answer()).unwrap_or_default(),
         next_at: next_at.map(time),
         may_be_pending: trail.may_be_pending,
+        found_at: trail.found_at.map(time),
     })
 }
 

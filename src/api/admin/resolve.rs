@@ -212,7 +212,9 @@ fn read_verdict(
         ("released", Some(_)) => "omit \"response\" to release".to_owned(),
         ("completed" | "corrected", _) if new_key => "\"new_key\" needs a release".to_owned(),
         ("completed" | "corrected", Some(response)) => {
-            return Ok(Verdict::Completed(response::stored(&target.matched, &response)?));
+            let stored = response::stored(&target.matched, &response)?;
+            response::check_encoding(&stored)?;
+            return Ok(Verdict::Completed(stored));
         }
         ("completed" | "corrected", None) => format!("{word:?} needs the \"response\" to store"),
         _ => "\"verdict\" must be \"completed\", \"released\" or \"corrected\"".to_owned(),
@@ -258,9 +260,9 @@ fn refuse_pending(record: Option<&Record>) -> Result<(), Problem> {
     let record = record.filter(|record| record.indeterminate_since().is_some());
     let trail = record.and_then(|record| record.generation()?.trail());
     if trail.is_some_and(|trail| trail.may_be_pending) {
-        let detail = "the reconciler's last lookup was inconclusive or ambiguous, so the request \
-                      may be pending or paid at the API, and a release may execute it twice; check \
-                      there, then set \"force\" (--force)";
+        let detail = "a lookup has found an outcome, or the last one was inconclusive, so the \
+                      request may be pending or paid at the API, and a release may execute it \
+                      twice; check there, then set \"force\" (--force)";
         return Err(Problem::new(Code::StateConflict, detail));
     }
     Ok(())

@@ -15,6 +15,7 @@ use utoipa::ToSchema;
 use super::body::{ResponseBody, base64_bytes};
 use crate::claim::replay::digest_text;
 use crate::config::{OperationSettings, RouteMatch};
+use crate::net::body::decompress::is_malformed;
 use crate::net::rpc::RpcProtocol;
 use crate::problem::{Code, Executed, Problem};
 
@@ -26,6 +27,9 @@ const HEADERS_MAX: usize = 64;
 
 /// The maximum total header size, as for upstream responses.
 const HEADER_BYTES_MAX: usize = 64 << 10;
+
+/// How much of an encoded body is checked.
+const DECODED_BYTES_MAX: u64 = 4 << 20;
 
 /// Validates a response against the operation's storage settings.
 ///
@@ -86,6 +90,24 @@ pub(in crate::api) fn stored(
     let kept =
         if body.body_omitted { StoredBody::Omitted } else { StoredBody::Whole(whole.into()) };
     Ok(StoredResponse { status: body.status, headers, body: kept })
+}
+
+/// Refuses a response that a client could not decode.
+///
+/// # Errors
+///
+/// If its body is not in the encoding that it names.
+pub(in crate::api) fn check_encoding(response: &StoredResponse) -> Result<(), Problem> {
+    let StoredBody::Whole(body) = &response.body else { return Ok(()) };
+    let lines = response.headers.iter().filter(|it| it.name == CONTENT_ENCODING.as_str());
+    let lines = lines.filter_map(|it| Some((CONTENT_ENCODING, it.value[..].try_into().ok()?)));
+    if is_malformed(&lines.collect(), body, DECODED_BYTES_MAX) {
+        return Err(Problem::invalid(
+            "the body is not in the encoding that Content-Encoding names, so no client could read \
+             it; remove that header, or encode the body",
+        ));
+    }
+    Ok(())
 }
 
 fn check_rpc_status(

@@ -447,6 +447,7 @@ type QueueSummary = {
 
 type ReconcilerView = {
   answer?: Record<string, string>;
+  found_at?: string | null;
   last_at?: string | null;
   lookups: number;
   may_be_pending: boolean;

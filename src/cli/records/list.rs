@@ -360,6 +360,7 @@ pub(super) fn last_lookup(reconciler: &ReconcilerView<'_>) -> Option<String> {
     let mut line =
         format!("last lookup {} at {}", reconciler.result?, reconciler.last_at.as_ref()?);
     line.extend(reconciler.next_at.as_ref().map(|at| format!(", next at {at}")));
+    line.extend(reconciler.found_at.as_ref().map(|at| format!("; first found at {at}")));
     if reconciler.may_be_pending {
         line +=
             "; the request may be pending or paid at the API, and a release may execute it twice";

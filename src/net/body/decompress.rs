@@ -130,6 +130,13 @@ pub(crate) fn decode<'a>(
     }
 }
 
+/// Whether `body` is known not to have the encodings in `headers`, as far as `limit` bytes show.
+pub(crate) fn is_malformed(headers: &HeaderMap, body: &[u8], limit: u64) -> bool {
+    let known: Option<Vec<_>> = encodings(headers).iter().map(|it| Encoding::named(it)).collect();
+    let known = known.filter(|known| known.len() <= ENCODINGS_MAX && !body.is_empty());
+    known.is_some_and(|known| matches!(decoded(&known, body, limit), Err(DecodeError::Malformed)))
+}
+
 /// The `Content-Encoding` values in the order applied, excluding empty values and `identity`.
 fn encodings(headers: &HeaderMap) -> Vec<String> {
     let lines = headers.get_all(CONTENT_ENCODING).iter();

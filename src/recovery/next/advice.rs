@@ -34,6 +34,7 @@ fn next_step(reason: Reason, generation: &Generation) -> &'static str {
     let is_undecided = steps.is_some_and(|steps| steps.pending_decision().is_none());
 
     let lookup = generation.trail().and_then(|trail| trail.lookup).map(|lookup| lookup.result);
+    let has_hit = generation.has_hit() || lookup == Some(LookupResult::Ambiguous);
 
     match reason {
         Reason::Running => "An attempt is running.",
@@ -41,8 +42,8 @@ fn next_step(reason: Reason, generation: &Generation) -> &'static str {
             "The request has timed out, but its handler may still be running. If its gateway is \
              still connected, the response completes the key."
         }
-        Reason::OutcomeUnknown | Reason::Quarantined if lookup == Some(LookupResult::Ambiguous) => {
-            "The lookup has found an outcome with this request's values, but it may be that of \
+        Reason::OutcomeUnknown | Reason::Quarantined if has_hit => {
+            "A lookup has found an outcome with this request's values, but it may be that of \
              another request, such as an earlier card's. Check upstream whose it is, and then \
              complete the record, or release it with force."
         }

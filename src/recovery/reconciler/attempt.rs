@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use cluster::SubmitError;
-use cluster::features::UNIQUE_REFERENCES;
+use cluster::features::{KEPT_HITS, UNIQUE_REFERENCES};
 use metrics::counter;
 use protocol::annex::{self, LookupResult};
 use protocol::command::Verdict;
@@ -36,6 +36,8 @@ const OTHER_CALLERS: &str =
 const OTHER_REQUEST: &str =
     "the API has an outcome with this request's values, but it may be that of another request";
 
+const EARLIER_HIT: &str = "not found, but an earlier lookup has found an outcome for this request";
+
 /// A bug that test builds can enable, and that the fault tests must detect.
 const INJECTED_BUG: &str = "LookupErrorIsNotFound";
 
@@ -60,6 +62,7 @@ struct Report {
     /// How the record shows it, unless it leads to a verdict.
     result: LookupResult,
     status: Option<u16>,
+    is_hit: bool,
     /// See [`Lookup::answer`].
     answer: Vec<u8>,
     /// For the log, so it contains nothing from the request or the response body.
@@ -83,7 +86,7 @@ impl Report {
             Err(error) => ("error", Finding::Inconclusive, LookupResult::Error, Some(error)),
         };
         counter!(LOOKUPS, "result" => label).increment(1);
-        Self { finding, result, status, answer: Vec::new(), error }
+        Self { finding, result, status, is_hit: false, answer: Vec::new(), error }
     }
 }
 
@@ -143,7 +146,12 @@ impl Worker<'_> {
             (true, _) => None,
         };
         let release = release.map(|release| self.allow_for_lost_gateway(release, generation));
-        let Report { finding, result, status, answer, error } = self.look_up(values).await;
+        let Report { finding, result, status, is_hit, answer, error } = self.look_up(values).await;
+        if is_hit || generation.has_hit() {
+            progress.note_hit();
+        }
+        let release = release.filter(|_| !progress.has_hit());
+        let doubt = doubt.or_else(|| progress.has_hit().then(|| EARLIER_HIT.to_owned()));
         let error = error.or(doubt.filter(|_| finding == Finding::NotFound));
         if let Some(verdict) = progress.observe_any_generation(read, finding, release) {
             return self.resolve(name, generation, verdict).await;
@@ -162,7 +170,7 @@ impl Worker<'_> {
         let next_at = Some(progress.due_at()).filter(|at| self.is_young(generation, *at));
         let next_at = planned.map_or(next_at.filter(|_| !gives_up), |it| it.next_at);
         let lookup = annex::Lookup::new(read.time, result, status, next_at);
-        if let Err(error) = self.note(name, generation, lookup, answer).await {
+        if let Err(error) = self.note(name, generation, lookup, progress.has_hit(), answer).await {
             tracing::debug!(%error, "cannot add a lookup to its record");
         }
         Ok(Some(Conclusion { result: result.name(), error }))
@@ -233,6 +241,7 @@ impl Worker<'_> {
         };
         let status = Some(response.status().as_u16());
         offload::run(response.body().len(), move || Report {
+            is_hit: lookup.is_hit(&response),
             answer: lookup.answer(&response),
             ..Report::new(lookup.interpret(&response), status)
         })
@@ -245,10 +254,14 @@ impl Worker<'_> {
         name: &RecordName,
         generation: &Generation,
         lookup: annex::Lookup,
+        has_hit: bool,
         answer: Vec<u8>,
     ) -> Result<(), SubmitError> {
         let (fence, deadline) = (generation.fence, Instant::now() + SUBMIT_TIMEOUT);
-        let backend = self.backend.qualified(Qualifier::LookedUp { fence, lookup });
+        let backend = self.backend.qualified(match has_hit && self.backend.supports(KEPT_HITS) {
+            true => Qualifier::Hit { fence, lookup },
+            false => Qualifier::LookedUp { fence, lookup },
+        });
         backend.submit(Command::Expire { name: name.clone() }, deadline).await?;
         if answer != generation.lookup_answer() {
             let command = Command::NoteAnswer { name: name.clone(), fence, answer };

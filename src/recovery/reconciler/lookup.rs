@@ -93,6 +93,15 @@ impl Lookup {
         }
     }
 
+    /// Whether `response` matches `found` and has an outcome, even one that cannot be stored.
+    pub(super) fn is_hit(&self, response: &Response<Bytes>) -> bool {
+        let document = raw_json::parse(response.body()).filter(|_| response.status().is_success());
+        document.is_some_and(|document| {
+            self.matches(&self.target.settings.found, document) == Ok(true)
+                && self.stored_status(document).is_some()
+        })
+    }
+
     /// The scalars of `response` that the settings test, as a JSON object by pointer. Empty if
     /// there are none. Values that must equal the request's are left out, because a different one
     /// may be another caller's.

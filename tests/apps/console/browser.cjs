@@ -60,6 +60,18 @@ exports.see = (scope, text) => scope.getByText(text).first().waitFor();
 exports.click = (page, name) => page.getByRole("button", { name }).click();
 exports.follow = (page, name) => page.getByRole("link", { name }).first().click();
 
+/** Calls the admin API. */
+exports.call = async (address, token, path, body) => {
+  const response = await fetch(`http://${address}/v1/admin/${path}`, {
+    method: body ? "POST" : "GET",
+    headers: { authorization: `Bearer ${token}` },
+    body: JSON.stringify(body),
+  });
+  const document = await response.json();
+  assert.ok(response.ok, document.detail);
+  return document;
+};
+
 /** Clicks a button that saves a file, and returns the file's text. */
 exports.download = async (page, button) => {
   const [file] = await Promise.all([page.waitForEvent("download"), exports.click(page, button)]);

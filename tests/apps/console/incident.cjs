@@ -52,7 +52,7 @@ run(async (signIn, [second, third]) => {
   await ann.getByText("May be pending").nth(9).waitFor();
   await ann.getByLabel("Select all").check();
   await click(ann, "Release anyway…");
-  await see(ann, "10 requests may still be pending");
+  await see(ann.getByRole("list", { name: "May be pending" }), "pay-99");
   await ann.getByLabel("may pay twice").check();
   await confirm(ann, "Release 10 records", "not on the statement");
   await ann.getByText("Needs approval").nth(9).waitFor();

@@ -5,7 +5,17 @@
 
 const assert = require("node:assert/strict");
 const { readFile } = require("node:fs/promises");
-const { capture, check, click, download, follow, run, search, see } = require("./browser.cjs");
+const {
+  call,
+  capture,
+  check,
+  click,
+  download,
+  follow,
+  run,
+  search,
+  see,
+} = require("./browser.cjs");
 
 const [SERVING, ...OTHERS] = process.env.NODES.split(" ").map(Number);
 
@@ -16,17 +26,6 @@ const refresh = (page) => page.evaluate(() => dispatchEvent(new Event("visibilit
 async function awaitText(page, scope, text) {
   const appeared = see(scope, text).then(() => true);
   while (!(await Promise.race([appeared, page.waitForTimeout(2000)]))) await refresh(page);
-}
-
-async function call(address, token, path, body) {
-  const response = await fetch(`http://${address}/v1/admin/${path}`, {
-    method: body ? "POST" : "GET",
-    headers: { authorization: `Bearer ${token}` },
-    body: JSON.stringify(body),
-  });
-  const document = await response.json();
-  assert.ok(response.ok, document.detail);
-  return document;
 }
 
 async function release(address, token, key, reason) {
@@ -86,6 +85,7 @@ async function longReasonIsApproved(page, address) {
   await page.getByText("Needs approval").nth(1).waitFor();
   for (const key of ["refund-1", "refund-2"]) await page.getByLabel(`Select ${key}`).check();
   await click(page, "Approve…");
+  await page.getByLabel("Force the release").check();
   await page.getByLabel("Reason").fill("checked with the bank as well");
   await click(page, "Approve 2 records");
   await see(page, "2 records released");

@@ -37,7 +37,7 @@ async function releaseFromAnOutdatedPageIsRefused(page) {
   await page.unrouteAll({ behavior: "wait" });
   await page.getByLabel("Reason").fill("looks untouched");
   await click(page, "Release 1 record");
-  await see(page.getByRole("dialog"), "The API now reports that it may be pending");
+  await see(page.getByRole("dialog"), "may still be pending. A release could pay twice. Close");
   await click(page, "Cancel");
 }
 

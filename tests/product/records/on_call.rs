@@ -44,7 +44,7 @@ fn shop_policy(tenant_of_tess: &str) -> String {
     policy(&["a", "b"], &(admins.concat() + OPERATIONS))
 }
 
-async fn start(setup: Setup) -> Cluster {
+pub(super) async fn start(setup: Setup) -> Cluster {
     let cluster = setup.start().await;
     for node in 0..cluster.nodes.len() {
         Admin("ops", cluster.api(node)).features_active().await;
@@ -56,12 +56,12 @@ async fn shop(upstream: &Upstream) -> Cluster {
     start(Setup::single(shop_policy("a"), upstream.address)).await
 }
 
-async fn cli(cluster: &Cluster, command: &str) -> String {
+pub(super) async fn cli(cluster: &Cluster, command: &str) -> String {
     cluster.cli(&format!("{command} --api {}", cluster.api(0))).await.unwrap()
 }
 
 /// Leaves the key of `order` blocked, and returns its record.
-async fn block(cluster: &Cluster, order: Order) -> Value {
+pub(super) async fn block(cluster: &Cluster, order: Order) -> Value {
     let ops = Admin("ops", cluster.api(0));
     let query = format!("records?state=indeterminate&key={}", order.key);
     until("the key is blocked", async || {
@@ -80,7 +80,7 @@ fn refund(key: &str, number: &str) -> Order {
     Order::new(key).path(&format!("/orders/{number}/refunds?status=502"))
 }
 
-fn release(record: &Value, reason: &str) -> Value {
+pub(super) fn release(record: &Value, reason: &str) -> Value {
     json!({
         "record": record["record"], "fence": record["fence"],
         "verdict": "released", "force": true, "reason": reason,

@@ -12,6 +12,7 @@ use cluster::{Client, ShardId, SubmitError};
 use futures_util::future::try_join_all;
 use protocol::{IdempotencyKey, Record, RecordName, Scope};
 
+use crate::api::admin::from_id;
 use crate::api::admin::record_filter::ListQuery;
 use crate::request::record_key::RecordKey;
 use crate::schemes::ClusterPolicy;
@@ -56,7 +57,7 @@ pub(super) async fn find(
     // A list may be the natural key of an operation that no policy has any more.
     let is_complete = has_all_scopes && (natural.is_some() || !text.starts_with('['));
 
-    let mut names = BTreeSet::new();
+    let mut names = BTreeSet::from_iter(names_of_id(backend, text.trim()));
     for key in sent.iter().chain(&natural) {
         for name in scopes.iter().map(|scope| key.name(scope)) {
             names.extend(backend.possible_names(&name));
@@ -70,6 +71,16 @@ pub(super) async fn find(
     let existing = try_join_all(probes).await?.into_iter().flatten().collect();
     let records = backend.named(existing, deadline).await?.records;
     Ok(Named { records, is_complete })
+}
+
+/// The names under which the record with this ID may be stored, if `text` is such an ID.
+pub(super) fn names_of_id(backend: &Store, text: &str) -> Vec<RecordName> {
+    let Some(name) = from_id(text).ok().filter(|it| it.parts().is_some()) else {
+        return Vec::new();
+    };
+    let mut names = backend.possible_names(&name);
+    names.push(name);
+    names
 }
 
 /// Returns `name` if its shard's leader has such a record. Writes nothing.

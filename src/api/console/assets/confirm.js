@@ -23,6 +23,20 @@ const REASON_RULE = { pattern: ".{1,500}", title: "Up to 500 characters" };
  * @property {(record: AdminRecord) => Promise<void>} [verify] Throws to leave the record unchanged.
  */
 
+/** A refusal after which another action on the record is the next step. */
+export class Detour extends Error {
+  /**
+   * @param {string} text
+   * @param {Action} action
+   * @param {AdminRecord} record
+   */
+  constructor(text, action, record) {
+    super(text);
+    this.action = action;
+    this.record = record;
+  }
+}
+
 /**
  * Asks for a reason and applies the action. Records that fail stay in the dialog for another try.
  * @type {(action: Action, records: AdminRecord[], refresh: () => void) => void}
@@ -45,12 +59,21 @@ export function confirm(action, records, refresh) {
       patch(preview, h("small.muted", {}, message(error)));
     }
   });
+  /** @param {unknown} error */
+  const explain = (error) => {
+    if (!(error instanceof Detour)) return message(error);
+    const onclick = () => {
+      dialog.addEventListener("close", () => confirm(error.action, [error.record], refresh));
+      dialog.close();
+    };
+    return [error.message, " ", h("button", { type: "button", onclick }, `${error.action.verb}…`)];
+  };
   const onsubmit = withValues(async (form) => {
     submit.toggleAttribute("disabled", true);
     try {
       const failures = await applyAll(action, records, form, result, closed.signal);
       records = [...failures.keys()];
-      const items = [...failures].map(([{ key }, why]) => h("li", {}, code(key), ": ", why));
+      const items = [...failures].map(([it, why]) => h("li", {}, code(it.key), ": ", explain(why)));
       patch(
         result,
         notice(
@@ -110,7 +133,7 @@ function affected({ key, references, tenant, operation }) {
  */
 async function applyAll(action, records, form, progress, cancelled) {
   const queue = records.map((record) => ({ record, change: action.change(record, form) })).values();
-  /** @type {Map<AdminRecord, string>} */
+  /** @type {Map<AdminRecord, unknown>} */
   const failures = new Map();
   /** @type {string[]} */
   const outcomes = [];
@@ -132,7 +155,7 @@ async function applyAll(action, records, form, progress, cancelled) {
         const rest = next ? ` (next: ${next.actor}, ${next.reason.replaceAll("_", " ")})` : "";
         outcomes.push(state === "pending_approval" ? "awaiting a second approval" : state + rest);
       } catch (error) {
-        failures.set(record, message(error));
+        failures.set(record, error);
         outcomes.push("failed");
       }
     }

@@ -4,9 +4,10 @@ import * as api from "./api.js";
 import { code, field, input, notice, toast } from "./components.js";
 import { confirm } from "./confirm.js";
 import { find, h } from "./dom.js";
-import { message, plural, utc } from "./format.js";
-import { LOOKUPS, mayBePending } from "./record-state.js";
-import { OWN_KEYS, abandon, describeFinding, pause, resume } from "./repairs.js";
+import { message, plural } from "./format.js";
+import { LOOKUPS, lookupRisk } from "./record-state.js";
+import { approve, reject, release } from "./release.js";
+import { abandon, pause, resume } from "./repairs.js";
 import { draft, encode, httpText, placeholders } from "./template.js";
 
 /** @typedef {import("./confirm.js").Action} Action */
@@ -61,7 +62,7 @@ export function actionButtons(context, records) {
     records.every((it) => it.state === "indeterminate") && [
       records.length === 1 && records[0].reconciler && lookUpButton(context, records[0]),
       button("Complete…", complete, records, "c"),
-      button(rest.some(mayBePending) ? "Release anyway…" : "Release…", release, rest, "r"),
+      button(rest.some(lookupRisk) ? "Release anyway…" : "Release…", release, rest, "r"),
     ],
     rest[0]?.next?.reason === "rejected" && button("Abandon…", abandon, rest),
     rest[0]?.state === "completed" && button("Forget…", forget, rest),
@@ -186,138 +187,6 @@ function unprovenSenders(records) {
   );
 }
 
-/** @type {(records: AdminRecord[]) => Action} */
-function release(records) {
-  const early = records
-    .map((it) => it.releasable_at ?? "")
-    .filter((at) => Date.parse(at) > api.now())
-    .sort()
-    .reverse();
-  return {
-    verb: "Release",
-    style: "danger",
-    content: [
-      h("p", {}, "Use this only if the request did not execute. The next retry will execute it."),
-      partlyDone(records),
-      records.some((it) => it.key_derived) &&
-        h(
-          "label.row",
-          {},
-          h("input", { type: "checkbox", name: "new_key" }),
-          "Send the retry with a new upstream key, which the API cannot recognize as a duplicate",
-        ),
-      pendingAcknowledgement(records),
-      early.length > 0 &&
-        notice(
-          "warn",
-          `${plural(early.length, "request")} may still be executing until ${utc(early[0])}.`,
-          h(
-            "label.row",
-            {},
-            h("input", { type: "checkbox", name: "force" }),
-            "Force the release and risk a second execution",
-          ),
-        ),
-    ],
-    // A record that may be pending has been acknowledged by now.
-    change: (record, form) => [
-      "resolve",
-      {
-        fence: record.fence,
-        verdict: "released",
-        force: "force" in form || mayBePending(record),
-        new_key: "new_key" in form || undefined,
-        abandon: "abandon" in form || undefined,
-      },
-    ],
-    verify: refuseIfNewlyPending,
-  };
-}
-
-/** @param {AdminRecord[]} records */
-function partlyDone(records) {
-  const { length } = records.filter((it) => it.progress?.stays_queued);
-  const text = " Such a request stays unfinished until its client's retry has finished it.";
-  const box = h("input", { type: "checkbox", name: "abandon" });
-  return (
-    length > 0 &&
-    notice(
-      "warn",
-      h("p", {}, h("strong", {}, `${plural(length, "request")} may be partly done.`), text),
-      h("label.row", {}, box, "Abandon it: I have closed its journal and undone its steps"),
-      h("p", {}, OWN_KEYS),
-    )
-  );
-}
-
-/**
- * The form cannot be submitted until its box is checked.
- * @param {AdminRecord[]} records
- */
-function pendingAcknowledgement(records) {
-  const pending = records.filter(mayBePending);
-  const keys = pending.map((it) => h("li", {}, code(it.key)));
-  return (
-    pending.length > 0 &&
-    notice(
-      "bad",
-      h("strong", {}, `${plural(pending.length, "request")} may still be pending at the API.`),
-      records.length > 1 && h("ul.keys", { tabindex: 0, "aria-label": "Pending requests" }, keys),
-      h(
-        "label.row",
-        {},
-        h("input", { type: "checkbox", required: true }),
-        "I understand that this release may pay twice",
-      ),
-    )
-  );
-}
-
-/**
- * The reconciler may have got an answer while the dialog was open.
- * @param {AdminRecord} record
- */
-async function refuseIfNewlyPending(record) {
-  if (!record.reconciler || mayBePending(record)) return;
-  if (mayBePending(await api.record({ record: record.record })))
-    throw new Error("The API now reports that it may be pending. Close this dialog and review it.");
-}
-
-/** @type {(records: AdminRecord[]) => Action} */
-function approve(records) {
-  return {
-    verb: "Approve",
-    style: "danger",
-    content: [
-      h("p", {}, "Once you approve, the next retry will execute."),
-      approvalRequests(records),
-      pendingAcknowledgement(records),
-    ],
-    change: ({ fence, pending_approval: request }) => {
-      const { id: approves, action, force, new_key, abandon, finding } = request ?? {};
-      if (action === "forget") return [action, { approves, fence }];
-      if (action === "resume") return [action, { approves, force }];
-      if (action === "decide")
-        return [action, { approves, fence, ...finding, process_ended: true }];
-      return ["resolve", { approves, fence, verdict: "released", force, new_key, abandon }];
-    },
-    verify: async (record) => {
-      if (record.pending_approval?.action === "correct")
-        throw new Error("To approve a correction, apply its file with `oncegate records resolve`.");
-      await refuseIfNewlyPending(record);
-    },
-  };
-}
-
-/** @type {(records: AdminRecord[]) => Action} */
-function reject(records) {
-  const content = [
-    h("p", {}, "This removes the request and leaves the record as it is."),
-    approvalRequests(records),
-  ];
-  return { verb: "Reject", style: "primary", content, change: () => ["reject", {}] };
-}
-
 /** @type {() => Action} */
 function forget() {
   const content = h(
@@ -326,17 +195,4 @@ function forget() {
     "This deletes the stored response. The next retry will execute again.",
   );
   return { verb: "Forget", style: "danger", content, change: ({ fence }) => ["forget", { fence }] };
-}
-
-/** @param {AdminRecord[]} records */
-export function approvalRequests(records) {
-  const texts = records.flatMap(({ key, pending_approval: it }) =>
-    it
-      ? `${it.by} requests approval to ${it.force ? "force-" : ""}${it.action}` +
-        `${it.finding ? ` for ${key} that ${describeFinding(it.finding)}` : ""}` +
-        `${it.abandon ? " and abandon its steps" : ""}` +
-        `${it.new_key ? " with a new upstream key" : ""}: ${it.reason}`
-      : [],
-  );
-  return [...new Set(texts)].map((text) => notice("accent", text));
 }

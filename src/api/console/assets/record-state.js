@@ -39,8 +39,16 @@ const FINAL_ERROR = {
   effect: "The work failed for good. Later runs raise that error again, and do not execute.",
 };
 
-export const stateOf = (/** @type {AdminRecord} */ record) =>
-  record.final_error ? FINAL_ERROR : STATES[record.state];
+const NO_RESPONSE = {
+  tone: "warn",
+  outcome: "Executed. A retry gets 409",
+  effect: "Its response was not kept. A retry does not execute, and gets 409 with its status.",
+};
+
+export function stateOf(/** @type {AdminRecord} */ { final_error, revisions, state }) {
+  if (final_error) return FINAL_ERROR;
+  return revisions?.at(-1)?.response.body_omitted ? NO_RESPONSE : STATES[state];
+}
 
 /** @type {Record<string, {summary: string, meaning: string} | undefined>} */
 export const LOOKUPS = {
@@ -68,15 +76,41 @@ export const LOOKUPS = {
   },
 };
 
-/** Whether the API may still execute the request, so that a release could pay twice. */
-export const mayBePending = (/** @type {AdminRecord} */ { state, reconciler }) =>
-  state === "indeterminate" && reconciler?.may_be_pending === true;
+/** @typedef {{summary: string, title: string, advice: string}} Risk */
+
+/** @type {Risk} */
+const CHARGED = {
+  summary: "Found, but whose?",
+  title: "A lookup has found a charge for this order. A release could pay twice.",
+  advice:
+    "It may be that of this request or of another, so you must decide. Check upstream, and " +
+    "complete the record if the charge is this request's.",
+};
+
+/** @type {Risk} */
+const PENDING = {
+  summary: "May be pending",
+  title: "This request may still be pending. A release could pay twice.",
+  advice:
+    "The API's latest answer was no outcome yet. Wait for the reconciler, or check upstream " +
+    "before you decide.",
+};
+
+/**
+ * Why the lookups make a release unsafe, if they do. Every banner and dialog says this.
+ * @type {(record: AdminRecord) => Risk | undefined}
+ */
+export function lookupRisk({ state, reconciler }) {
+  if (state !== "indeterminate" || !reconciler?.may_be_pending) return undefined;
+  // The reconciler is about to store a decline by itself.
+  if (reconciler.result === "declined") return PENDING;
+  return reconciler.found_at || reconciler.result === "ambiguous" ? CHARGED : PENDING;
+}
 
 /** The result of the last lookup, if there was one. */
 export function lookupSummary(/** @type {AdminRecord} */ record) {
   const result = record.reconciler?.result;
-  if (mayBePending(record) && result !== "ambiguous") return "May be pending";
-  return result && (LOOKUPS[result]?.summary ?? result);
+  return lookupRisk(record)?.summary ?? (result && (LOOKUPS[result]?.summary ?? result));
 }
 
 /** @type {(id: string, content: Child) => Element} */

@@ -14,6 +14,7 @@ import {
   notice,
   pageHeader,
   pager,
+  select,
   table,
 } from "../components.js";
 import { h, withValues } from "../dom.js";
@@ -22,6 +23,7 @@ import { recordLink } from "../record-state.js";
 
 export const AUDIT_PATH = "#/audit";
 const PAGE_SIZE = 50;
+const VERDICTS = { released: "Released", completed: "Completed", corrected: "Corrected" };
 
 /** The time between two reads of the log, as a multiple of the time that one takes. */
 const PAUSE_FACTOR = 10;
@@ -115,6 +117,7 @@ function filters(params) {
       title: "Such as record.resolve, or record",
       "aria-keyshortcuts": "f",
     }),
+    field("Verdict", select("verdict", params.verdict, VERDICTS)),
     text("By", "by"),
     text("Tenant", "tenant"),
     params.record && text("Record ID", "record"),

@@ -20,7 +20,7 @@ import { h, withValues } from "../dom.js";
 import { CAUSES, cause, integer, plural, sum, withQuery } from "../format.js";
 import { ACTORS, nextSummary } from "../next.js";
 import { operationField, operationReader, operationSuggestions } from "../operation-filter.js";
-import { lookupSummary, mayBePending, recordLink } from "../record-state.js";
+import { lookupRisk, lookupSummary, recordLink } from "../record-state.js";
 import { groupsCard, progressSummary } from "../steps.js";
 import { pacedReader } from "./audit.js";
 
@@ -205,7 +205,7 @@ function lookup(record) {
   if (!summary) return h("span.muted", {}, record.reconciler ? "None yet" : "–");
   const at = record.reconciler?.last_at;
   return [
-    mayBePending(record) ? badge("bad", summary) : summary,
+    lookupRisk(record) ? badge("bad", summary) : summary,
     at && h("small.muted", {}, ago(at)),
   ];
 }
@@ -218,7 +218,7 @@ function releaseState(record) {
       badge("accent", "Needs approval"),
       h("small.muted", {}, `Requested by ${pending_approval.by}`),
     ];
-  if (mayBePending(record)) return badge("bad", "Unsafe");
+  if (lookupRisk(record)) return badge("bad", "Unsafe");
   if (record.progress?.finished) return badge("warn", "Partly done");
   if (record.state !== "indeterminate") return h("span.muted", {}, "–");
   const isEarly = releasable_at && Date.parse(releasable_at) > api.now();

@@ -17,11 +17,12 @@ import {
   pageHeader,
   table,
 } from "../components.js";
-import { actionButtons, approvalRequests } from "../dialogs.js";
+import { actionButtons } from "../dialogs.js";
 import { h, withValues } from "../dom.js";
 import { cause, message, utc, withQuery } from "../format.js";
 import { nextNotice } from "../next.js";
-import { LOOKUPS, mayBePending, recordLink, stateOf } from "../record-state.js";
+import { LOOKUPS, lookupRisk, recordLink, stateOf } from "../record-state.js";
+import { approvalRequests } from "../release.js";
 import { describeFinding } from "../repairs.js";
 import { diagnosis, stepsCard } from "../steps.js";
 import { httpText } from "../template.js";
@@ -153,7 +154,7 @@ function details(context, record, audit) {
     Fence: record.fence,
     Attempts: record.attempts,
     "Lease ends": record.lease_until && ago(record.lease_until),
-    "Release allowed": mayBePending(record)
+    "Release allowed": lookupRisk(record)
       ? "Only at the risk of paying twice"
       : record.releasable_at && ago(record.releasable_at),
     "Approval expires": record.pending_approval && ago(record.pending_approval.expires_at),
@@ -185,21 +186,20 @@ function details(context, record, audit) {
   ];
 }
 
+/**
+ * A lookup's risk replaces the general advice, which could only repeat or contradict it.
+ * @param {AdminRecord} record
+ */
+function whatNext(record) {
+  const risk = lookupRisk(record);
+  if (!risk) return nextNotice(record);
+  return notice("bad", h("strong", {}, risk.title), h("p", {}, risk.advice));
+}
+
 /** @param {AdminRecord} record */
 const warnings = (record) => [
   diagnosis(record),
-  nextNotice(record),
-  mayBePending(record) &&
-    notice(
-      "bad",
-      h("strong", {}, "This request may still be pending. A release could pay twice."),
-      h(
-        "p",
-        {},
-        "The API's latest answer meant neither found nor not found. Wait for the reconciler, " +
-          "or check upstream before you decide.",
-      ),
-    ),
+  whatNext(record),
   record.cause === "quarantined" &&
     record.state === "indeterminate" &&
     notice(
@@ -307,7 +307,8 @@ function history(record) {
   const decision = record.progress?.decision;
   if (decision) add(decision.at, "neutral", `Decided by ${decision.by}`, describeFinding(decision));
   add(record.indeterminate_since, "warn", "Became indeterminate", cause(record));
-  const { last_at, result } = record.reconciler ?? {};
+  const { found_at, last_at, result } = record.reconciler ?? {};
+  add(found_at, "warn", "Found by a lookup");
   add(last_at, "neutral", "Looked up by the reconciler", LOOKUPS[result ?? ""]?.summary);
   for (const { at, verdict, by, forced, reason } of record.history) {
     const action = verdict === "released" ? "Released" : "Completed";
@@ -317,6 +318,7 @@ function history(record) {
     const isError = record.final_error && revision === record.revisions?.at(-1)?.revision;
     const title = revision ? "Response revised" : "Response stored";
     if (isError) add(at, "bad", "Error stored", "The work failed for good");
+    else if (response.body_omitted) add(at, "warn", "Only the status stored", `${response.status}`);
     else add(at, "good", title, `Status ${response.status}`);
   }
   const pending = record.pending_approval;

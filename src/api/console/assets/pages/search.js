@@ -249,6 +249,9 @@ function matchOf(record, text) {
     ["Key sent upstream", record.upstream_key],
     ["Request ID", record.request_id],
     ["Trace ID", record.trace_id],
+    ["Log ID", record.log_id],
+    ["Record ID", record.record],
+    ["Journal", record.journal],
     ["New provider key", record.progress?.decision?.provider_key],
     ...(record.progress?.steps ?? []).map((it) => [`Provider key of ${it.name}`, it.provider_key]),
     ...(record.timeline ?? []).flatMap((it) => [
@@ -263,7 +266,8 @@ function matchOf(record, text) {
 
 /** @type {(record: AdminRecord) => Child} */
 function outcome(record) {
-  const status = record.final_error ? null : record.revisions?.at(-1)?.response.status;
+  const response = record.revisions?.at(-1)?.response;
+  const status = record.final_error || response?.body_omitted ? null : response?.status;
   const isResolved = record.state !== "indeterminate";
   const decision = record.history.findLast((it) => it.generation === record.generation);
   const by = (record.state === "released" ? record.history.at(-1) : decision)?.by;
