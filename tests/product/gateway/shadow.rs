@@ -25,8 +25,12 @@ fn series(verdict: &str, count: u32) -> String {
 
 fn assert_passed(response: &HttpResponse) {
     assert_eq!(response.status, 201, "{response:?}");
-    let ours = |name: &str| name.starts_with("idempoten");
-    assert!(!response.headers.keys().any(|name| ours(name.as_str())), "{response:?}");
+    let mut ours =
+        response.headers.iter().filter(|(name, _)| name.as_str().starts_with("idempoten"));
+    assert!(
+        ours.all(|(name, value)| name == "idempotency-status" && value == "ignored"),
+        "{response:?}"
+    );
 }
 
 /// Waits until the verdict counts, summed over all nodes, reach `wanted`.
@@ -195,7 +199,8 @@ fn response_says_that_its_key_was_ignored() {
                 let response = Response::builder().status(status).header("location", "/paid");
                 response.body(whole("")).unwrap()
             });
-            let keyed = Order::new("k").post(cluster.gateway(0)).await;
+            let key = [("idempotency-key", "k")];
+            let keyed = send(cluster.gateway(0), Method::POST, "/orders", &key, "").await.unwrap();
             assert_eq!(keyed.status, status);
             assert_eq!(keyed.headers["idempotency-status"], "ignored");
 
