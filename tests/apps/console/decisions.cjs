@@ -114,7 +114,7 @@ async function bulkReleaseForcesOnlyTheEarlyKey(page, address) {
 
 run(async (signIn, [address]) => {
   const page = await signIn(address, "bob");
-  await see(page, "Unfinished requests");
+  await see(page, "for an operator");
   await hitHasOneMessage(page, address);
   await completionWithoutABodySaysWhatARetryGets(page);
   await approverMustForceToo(page, address);

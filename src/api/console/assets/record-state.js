@@ -45,9 +45,13 @@ const NO_RESPONSE = {
   effect: "Its response was not kept. A retry does not execute, and gets 409 with its status.",
 };
 
-export function stateOf(/** @type {AdminRecord} */ { final_error, revisions, state }) {
-  if (final_error) return FINAL_ERROR;
-  return revisions?.at(-1)?.response.body_omitted ? NO_RESPONSE : STATES[state];
+/** Whether a lookup or an operator has completed the record with nothing but a status. */
+export const hasOnlyStatus = (/** @type {AdminRecord} */ { by_operator, revisions }) =>
+  by_operator && revisions?.at(-1)?.response.body_omitted;
+
+export function stateOf(/** @type {AdminRecord} */ record) {
+  if (record.final_error) return FINAL_ERROR;
+  return hasOnlyStatus(record) ? NO_RESPONSE : STATES[record.state];
 }
 
 /** @type {Record<string, {summary: string, meaning: string} | undefined>} */

@@ -20,7 +20,7 @@ import {
 import { h, withValues } from "../dom.js";
 import { cause, message, plural, utc, withQuery } from "../format.js";
 import { operationField, operationReader, operationSuggestions } from "../operation-filter.js";
-import { lookupSummary, recordLink, stateOf } from "../record-state.js";
+import { hasOnlyStatus, lookupSummary, recordLink, stateOf } from "../record-state.js";
 
 export const SEARCH_PATH = "#/search";
 export const SUMMARY_COLUMNS = ["State", "Outcome", "When", "Tenant", "Operation"];
@@ -266,8 +266,8 @@ function matchOf(record, text) {
 
 /** @type {(record: AdminRecord) => Child} */
 function outcome(record) {
-  const response = record.revisions?.at(-1)?.response;
-  const status = record.final_error || response?.body_omitted ? null : response?.status;
+  const hasResponded = !record.final_error && !hasOnlyStatus(record);
+  const status = hasResponded && record.revisions?.at(-1)?.response.status;
   const isResolved = record.state !== "indeterminate";
   const decision = record.history.findLast((it) => it.generation === record.generation);
   const by = (record.state === "released" ? record.history.at(-1) : decision)?.by;
