@@ -7,11 +7,11 @@
 //! The gateway is the ordinary one. Only the relays cut connections and ask for interruptions, so
 //! no server has code that could.
 //!
-//! `scenarios`, `crashes`, `callers`, `proxy`, `lookups` and `prefix` choose what to test. `rig`
-//! and `faults` play one request and leave a `trace`, which `verdict`, `refusals` and `denials`
-//! judge, and `causes` explains. `clean` measures the request without a fault, for comparison.
-//! `admission` compares the gateway with the API alone, and `fit` reports the gateway's advice on
-//! the policy.
+//! `scenarios`, `crashes`, `callers`, `proxy`, `lookups`, `declarations` and `prefix` choose what
+//! to test. `rig` and `faults` play one request and leave a `trace`, which `verdict`, `refusals`
+//! and `denials` judge, and `causes` explains. `clean` measures the request without a fault, for
+//! comparison. `admission` compares the gateway with the API alone, and `fit` reports the gateway's
+//! advice on the policy.
 
 mod admission;
 mod advice;
@@ -23,6 +23,7 @@ mod causes;
 mod clean;
 mod counts;
 mod crashes;
+mod declarations;
 mod denials;
 mod faults;
 mod fit;

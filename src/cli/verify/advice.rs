@@ -149,8 +149,26 @@ pub(super) const LOOKUP_PROVES_NO_MISS: &str = "To free the key of a request tha
     lookup finds every request that has had any effect by then.";
 
 pub(super) const LOOKUP_IS_AMBIGUOUS: &str = "What the lookup finds may belong to an earlier \
-    request or to another caller, so an operator must decide. If an order is paid at most once, \
-    set unique = true. Otherwise look up {upstream_key}, with forward = { key = \"derived\" }.";
+    request or to another caller, so an operator must decide. If your handler refuses a second \
+    payment of an order, set unique = true. Otherwise look up {upstream_key}, with \
+    forward = { key = \"derived\" }.";
+
+pub(super) const NOT_UNIQUE: &str = "unique = true declares that your API pays an order at most \
+    once, and oncegate does not enforce that. After a reload, a client sends the order with a new \
+    key. Make the handler refuse an order that is paid, or remove \"unique\".";
+
+pub(super) const MAY_NOT_BE_UNIQUE: &str = "The API has accepted one order under two keys, \
+    although unique = true declares that it pays an order at most once. The handler itself must \
+    refuse a second payment. Pass a --count of the charges to test that.";
+
+pub(super) fn kept_refusal(status: u16) -> String {
+    format!(
+        "The API's {status} for a bad credential does not release the key, so a client whose token \
+         has expired cannot retry with a new one. Answer with 401, or add the header \
+         Idempotency-Outcome: retryable to that response. If the route never sends {status} after \
+         an effect, you can add \"{status}\" = \"release\" to its \"store\" instead."
+    )
+}
 
 pub(super) const LOOKUP_MAY_MISS_CHARGE: &str = "If the handler dies between a charge and its \
     commit, a lookup that reads only your database releases the key, and the retry pays again. \

@@ -64,12 +64,15 @@ pub(super) async fn run(mut rig: Rig<'_>, report: &mut Report) -> Result<(), Cli
         let line = Line::new(Verdict::Unchecked).detail("needs --count");
         session.report.add("crashes", line.leaving(gaps::recovery()).failing_if_strict());
     }
+    session.check_unique().await?;
     session.check_key_headers().await?;
     session.check_callers().await?;
     // A kill may leave a lock behind. Any other new symptom is the work of the scenarios.
     let is_refusal = |symptom: &Symptom| matches!(symptom, Symptom::StoredRefusal { .. });
     session.rig.report_advice(session.report, false, is_refusal);
     session.rig.report_renewed_cookies(session.report);
+    // It may store a refusal, which has its own advice.
+    session.check_bad_credential().await?;
     if has_prefix {
         session.check_prefix().await?;
     }

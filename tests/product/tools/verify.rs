@@ -1,5 +1,6 @@
 //! `oncegate verify` against handlers without a journal. `sdk/tests` covers those with one.
 
+mod declarations;
 mod denials;
 
 use std::fs;
@@ -53,6 +54,10 @@ async fn handle(State(file): State<PathBuf>, head: Parts, body: String) -> (Stat
     };
     if body.contains("signed") && head.headers["signature"] != body {
         return (StatusCode::UNAUTHORIZED, String::new());
+    } else if let Some(status) = head.headers.get("refuse-with")
+        && !format!("{:?}", head.headers).contains("valid-secret")
+    {
+        return (StatusCode::from_bytes(status.as_bytes()).unwrap(), String::new());
     } else if body.contains("unique") && effects.contains(&body) {
         return (StatusCode::CONFLICT, "the order exists".into());
     } else if body.contains("declined") {
