@@ -2,7 +2,8 @@
 //!
 //! A block has the route's counts and then its findings. Each finding says what happened, asks one
 //! question, names the setting that follows from the answer, and links to the manual. The manual
-//! and `--json` have the rest. Of the routes without a finding, only a few get a block.
+//! and `--json` have the rest. A paragraph that several routes share stands once, with those routes.
+//! Of the routes without a finding, only a few get a block.
 
 use std::collections::BTreeMap;
 
@@ -61,8 +62,12 @@ pub(in crate::cli) fn report(list: &AdviceList) -> String {
 /// The text of these blocks, each after an empty line.
 pub(in crate::cli) fn in_full(blocks: &[Block<'_>]) -> String {
     let (explained, rest) = blocks.split_at(blocks.len().min(EXPLAINED_ROUTES_MAX));
-    let explained = explained.iter().map(|it| format!("\n{}{}", it.heading(), it.findings()));
-    let mut text = String::from_iter(explained);
+    let items = Vec::from_iter(explained.iter().flat_map(Block::items));
+    let mut text = String::new();
+    for block in explained {
+        text += &format!("\n{}", block.heading());
+        text.extend(items.iter().filter(|it| it.route == block.route).map(|it| it.text(&items)));
+    }
     if rest.is_empty() {
         return text;
     }
@@ -164,15 +169,13 @@ impl Block<'_> {
         format!("{}\n{}", printable(&heading), paragraph(&counts(view)))
     }
 
-    fn findings(&self) -> String {
-        let mut text = String::new();
-        if let Some(view) = self.counts {
-            let codes = self.codes();
-            let open = view.findings.iter().filter(|it| !is_explained(&it.code, view, &codes));
-            text.extend(open.map(finding));
-        }
-        text.extend(self.advice.iter().copied().map(advice));
-        text
+    fn items(&self) -> Vec<Item<'_>> {
+        let codes = self.codes();
+        let findings = self.counts.into_iter().flat_map(|view| {
+            view.findings.iter().filter(|it| !is_explained(&it.code, view, &codes))
+        });
+        let findings = findings.map(|it| Item::of_finding(self.route, it));
+        findings.chain(self.advice.iter().map(|it| Item::of_advice(self.route, it))).collect()
     }
 }
 
@@ -210,24 +213,62 @@ fn counts(view: &RouteView) -> String {
     text + "."
 }
 
-fn finding(Finding { code, seen, cost, remedy, manual, .. }: &Finding) -> String {
-    item(&format!("{code}: {seen}. {cost}"), remedy, manual)
+/// A finding or a piece of advice on one route.
+struct Item<'a> {
+    route: &'a str,
+    happened: String,
+    explanation: Explanation<'a>,
+    to_copy: String,
 }
 
-fn advice(AdviceView { code, count, manual, entry, .. }: &AdviceView) -> String {
-    let times = if *count == 1 { "once".to_owned() } else { format!("{count} times") };
-    let happened = format!("{code}, seen {times}: {} {}", entry.symptom, entry.cost);
-    item(&happened, &entry.remedy, manual) + &to_copy(entry)
+#[derive(PartialEq)]
+struct Explanation<'a> {
+    cost: &'a str,
+    remedy: &'a str,
+    manual: &'a str,
 }
 
-/// What happened, the question, the setting and the link, each starting a line.
-fn item(happened: &str, remedy: &str, manual: &str) -> String {
-    let mut text = format!("\n  -{}\n", wrap(happened, 3));
-    let link = (!manual.is_empty()).then(|| format!("See {manual}"));
-    for part in remedy.split_inclusive("? ").map(str::trim_end).chain(link.as_deref()) {
-        text += &format!("   {}\n", wrap(part, 3));
+impl<'a> Item<'a> {
+    fn of_finding(route: &'a str, finding: &'a Finding) -> Self {
+        let Finding { code, seen, cost, remedy, manual, .. } = finding;
+        let explanation = Explanation { cost, remedy, manual };
+        Self { route, happened: format!("{code}: {seen}."), explanation, to_copy: String::new() }
     }
-    text
+
+    fn of_advice(route: &'a str, advice: &'a AdviceView) -> Self {
+        let AdviceView { code, count, manual, entry, .. } = advice;
+        let times = if *count == 1 { "once".to_owned() } else { format!("{count} times") };
+        Self {
+            route,
+            happened: format!("{code}, seen {times}: {}", entry.symptom),
+            explanation: Explanation { cost: &entry.cost, remedy: &entry.remedy, manual },
+            to_copy: to_copy(entry),
+        }
+    }
+
+    /// What happened, the question, the setting and the link, each starting a line. Only the first
+    /// route in `all` with this explanation has it in full.
+    fn text(&self, all: &[Self]) -> String {
+        let Self { route, happened, explanation, to_copy } = self;
+        let alike = all.iter().filter(|other| other.explanation == *explanation);
+        let mut routes = Vec::from_iter(alike.map(|other| other.route));
+        routes.dedup();
+        if routes[0] != *route {
+            let text = format!("{happened} See {} above.", routes[0]);
+            return format!("\n  -{}\n{to_copy}", wrap(&text, 3));
+        }
+
+        let Explanation { cost, remedy, manual } = explanation;
+        let mut text = format!("\n  -{}\n", wrap(&format!("{happened} {cost}"), 3));
+        let others = routes[1..].join(", ");
+        let others = (!others.is_empty()).then(|| format!("This also applies to {others}."));
+        let link = (!manual.is_empty()).then(|| format!("See {manual}"));
+        let parts = remedy.split_inclusive("? ").map(str::trim_end);
+        for part in parts.chain(others.as_deref()).chain(link.as_deref()) {
+            text += &format!("   {}\n", wrap(part, 3));
+        }
+        text + to_copy
+    }
 }
 
 /// The lines and the commands of an entry.
@@ -249,4 +290,35 @@ pub(in crate::cli) fn paragraph(text: &str) -> String {
 
 fn plural(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paragraph_that_routes_share_stands_once_with_those_routes() {
+        let advice = |route: &str, remedy: &str| {
+            let entry = Entry { remedy: remedy.to_owned(), ..Entry::default() };
+            AdviceView { route: route.to_owned(), entry, ..AdviceView::default() }
+        };
+        let advice = vec![
+            advice("POST /a", "Do this."),
+            advice("POST /b", "Do that."),
+            advice("POST /c", "Do this."),
+        ];
+        let list = AdviceList {
+            advice,
+            routes: None,
+            idle_money_routes: Vec::new(),
+            uncounted_processes: 0,
+        };
+
+        let text = report(&list);
+        for expected in
+            ["Do this.", "Do that.", "This also applies to POST /c.", "See POST /a above."]
+        {
+            assert_eq!(text.matches(expected).count(), 1, "{expected}\n{text}");
+        }
+    }
 }
