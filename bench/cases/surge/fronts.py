@@ -66,8 +66,7 @@ async def direct(cluster: Cluster) -> Front:
 
 
 async def guide_haproxy(cluster: Cluster) -> Front:
-    page = (ROOT / "docs/start/deploy.md").read_text()
-    return await _haproxy(cluster, page.split("cat >haproxy.cfg <<EOF\n")[1].split("EOF\n")[0])
+    return await _haproxy(cluster, (ROOT / "src/cli/cluster/init/haproxy.cfg").read_text())
 
 
 async def bare_haproxy(cluster: Cluster) -> Front:

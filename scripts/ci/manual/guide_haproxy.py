@@ -1,6 +1,6 @@
-"""Derives the HAProxy configuration of the deployment guide from docs/gateways/haproxy.cfg.
+"""Derives the HAProxy template of `cluster init` from docs/gateways/haproxy.cfg.
 
-The guide has three gateways in one region, and neither a global load balancer nor a trusted proxy.
+It has three gateways in one region, and neither a global load balancer nor a trusted proxy.
 """
 
 import re
@@ -8,8 +8,7 @@ import re
 from reference_sources import ROOT
 
 SOURCE = ROOT / "docs/gateways/haproxy.cfg"
-PAGE = ROOT / "docs/start/deploy.md"
-BLOCK = re.compile(r"(?<=\$ cat >haproxy\.cfg <<EOF\n).*?(?=^EOF$)", re.DOTALL | re.MULTILINE)
+TEMPLATE = ROOT / "src/cli/cluster/init/haproxy.cfg"
 
 # Patterns and their replacements, in order.
 EDITS = (
@@ -35,11 +34,4 @@ def configuration() -> str:
         text, count = re.subn(pattern, replacement, text, flags=re.MULTILINE)
         if not count:
             raise SystemExit(f"{SOURCE.name} no longer has {pattern!r}; update {__file__}")
-    return text
-
-
-def renew(page: str) -> str:
-    text, count = BLOCK.subn(lambda _: configuration(), page)
-    if count != 1:
-        raise SystemExit(f"{PAGE.name} must write haproxy.cfg once")
     return text

@@ -84,8 +84,8 @@ def main() -> None:
     sources = read_sources(arguments.binary.resolve())
     pages = {page: page.read_text("utf-8") for page in sorted(ROOT.glob("docs/reference/*.md"))}
     renewed = renew(pages, sources)
-    pages[guide_haproxy.PAGE] = guide_haproxy.PAGE.read_text("utf-8")
-    renewed[guide_haproxy.PAGE] = guide_haproxy.renew(pages[guide_haproxy.PAGE])
+    pages[guide_haproxy.TEMPLATE] = guide_haproxy.TEMPLATE.read_text("utf-8")
+    renewed[guide_haproxy.TEMPLATE] = guide_haproxy.configuration()
     changed = {page: text for page, text in renewed.items() if text != pages[page]}
 
     for page, text in changed.items():

@@ -1,5 +1,6 @@
 //! `oncegate cluster init`: writes the files of a new cluster.
 
+mod balancer;
 mod certificates;
 mod unit;
 
@@ -7,7 +8,7 @@ use std::collections::HashSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 
 use clap::Args;
 use clap::builder::{NonEmptyStringValueParser, RangedI64ValueParser};
@@ -53,8 +54,8 @@ pub(super) struct InitArgs {
     /// Run a gateway on every node in front of this API
     #[arg(long, value_name = "URL")]
     upstream: Option<String>,
-    /// Write a folder for each host, with certificates, a systemd unit and install.sh. Implies
-    /// --tls and --data-dir /var/lib/oncegate
+    /// Write a folder for each host, with certificates, a systemd unit and install.sh, and with
+    /// --upstream also haproxy.cfg. Implies --tls and --data-dir /var/lib/oncegate
     #[arg(long)]
     folders: bool,
     /// Start with this policy. An admin is added if it has none
@@ -151,6 +152,7 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
     ];
     if args.folders {
         files = folders(args, &files)?;
+        files.extend(haproxy(args)?);
         files.extend(token.iter().map(|token| ("admin.token".to_owned(), format!("{token}\n"))));
     } else {
         files.extend(
@@ -166,6 +168,18 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
     files.iter().try_for_each(|(name, text)| write(&args.dir.join(name), text))?;
     report(args, &Vec::from_iter(paths().map(|path| path.display().to_string())), token);
     Ok(())
+}
+
+/// A load balancer for the gateways, unless the user already has one.
+fn haproxy(args: &InitArgs) -> Result<Option<(String, String)>, CliError> {
+    const NAME: &str = "haproxy.cfg";
+    if args.upstream.is_none() || args.dir.join(NAME).exists() {
+        return Ok(None);
+    }
+    let host = |node: &FirstMember| Some(node.addr.to_string().rsplit_once(':')?.0.to_owned());
+    let hosts = Vec::from_iter(args.nodes.iter().filter_map(host));
+    let ca_file = path::absolute(args.dir.join("ca.pem")).map_err(|it| failed(&args.dir, &it))?;
+    Ok(Some((NAME.to_owned(), balancer::configuration(&hosts, &ca_file))))
 }
 
 /// Gives each host the `shared` files, and everything else that it needs.

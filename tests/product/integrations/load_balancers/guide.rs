@@ -1,6 +1,5 @@
 //! The HAProxy configuration that the deployment guide shows.
 
-use std::fs;
 use std::future::pending;
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -9,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
-use super::{request, shipped, without_tls};
+use super::{request, without_tls};
 use crate::support::http::{raw, send};
 use crate::support::proxy::{Kind, Proxy};
 use crate::support::{run, until};
@@ -46,9 +45,7 @@ async fn serve(listener: TcpListener, silence: impl Future) {
 
 /// Starts HAProxy in front of three hosts, which serve everything on `port`.
 async fn start(port: u16) -> Proxy {
-    let page = fs::read_to_string(shipped().join("../start/deploy.md")).unwrap();
-    let (_, rest) = page.split_once("cat >haproxy.cfg <<EOF\n").unwrap();
-    let (text, _) = rest.split_once("EOF\n").unwrap();
+    let text = include_str!("../../../../src/cli/cluster/init/haproxy.cfg");
     let configure = |own: SocketAddr| {
         let text = without_tls(text).replace("7201", "8080").replace("8080", &port.to_string());
         // The checks give up sooner.
