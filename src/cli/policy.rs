@@ -1,5 +1,6 @@
 //! `oncegate policy`: generates, explains, validates, applies and shows policies.
 
+mod add_lookup;
 pub(super) mod advice;
 mod confirm;
 pub(super) mod explain;
@@ -48,6 +49,11 @@ enum PolicyCommand {
         oncegate policy init --session-cookie sessionid \\\n    \
         --money 'POST /api/payments' --reference /order_id")]
     Init(init::InitArgs),
+    /// Give a route of a policy file a lookup, which decides its blocked payments
+    #[command(after_help = "Example:\n  \
+        oncegate policy add-lookup policy.toml 'POST /api/payments' \\\n    \
+        --url http://api.internal/paid --release-after 5m")]
+    AddLookup(add_lookup::AddLookupArgs),
     /// Print a policy for the API that an OpenAPI document describes
     #[command(after_help = "Example:\n  oncegate policy from-openapi openapi.json > policy.toml")]
     FromOpenapi(from_openapi::FromOpenapiArgs),
@@ -138,6 +144,7 @@ struct AbandonArgs {
 pub(super) fn run(args: &PolicyArgs) -> Result<(), CliError> {
     match &args.command {
         PolicyCommand::Init(args) => init::run(args),
+        PolicyCommand::AddLookup(args) => add_lookup::run(args),
         PolicyCommand::FromOpenapi(args) => from_openapi::run(args),
         PolicyCommand::Explain(args) => explain::run(args),
         PolicyCommand::Advice(args) => advice::list(args),

@@ -18,10 +18,9 @@ SHORTEN_GRACE_PERIOD = (
     r"""sed -i '/^\[defaults\]/a lease = "5s"\nmax_execution = "5s"' ../policy.toml"""
 )
 # So would the default waits of a lookup.
-PASTE_LOOKUP = r"""
-sed -i 's/^release_after.*/release_after = "5s"\nconfirmations = 2/' lookup.toml
-sed -i '0,/^references/{/^references/r lookup.toml
-}' node-1/policy.toml"""
+SHORTEN_LOOKUP = (
+    r"""sed -i 's/^release_after.*/release_after = "5s"\nconfirmations = 2/' node-1/policy.toml"""
+)
 RELEASE_EVERY_ROW = "sed -i '2,$s/^/released/' {}"
 
 # What both readers do between a page's commands, for `Terminal.by_hand`.
@@ -32,7 +31,7 @@ BY_HAND = {
         "pay $FIRST_KEY": AWAIT_BALANCER,
     },
     "start/operate.md": {
-        "oncegate config check": PASTE_LOOKUP,
+        "oncegate config check": SHORTEN_LOOKUP,
         "oncegate records resolve": RELEASE_EVERY_ROW.format("blocked.csv"),
     },
     "start/restore.md": {

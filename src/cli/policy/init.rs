@@ -2,7 +2,7 @@
 //!
 //! This is the only source of that policy. The README and the guide show this command.
 
-mod lookup;
+pub(super) mod lookup;
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};

@@ -219,3 +219,36 @@ fn existing_file_is_kept_and_invalid_flags_write_none() {
     assert!(!again.status.success());
     assert_eq!(fs::read_to_string(&file).unwrap(), written);
 }
+
+#[test]
+fn lookup_is_added_to_one_route_of_a_file_as_users_save_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("policy.toml");
+    let add = |route: &str| {
+        let flags = ["--url=https://a.test/paid", "--release-after=5m", "--unique"];
+        let mut command = Command::new(env!("CARGO_BIN_EXE_oncegate"));
+        command.args(["policy", "add-lookup"]).arg(&file).arg(route).args(flags).output().unwrap()
+    };
+    let plain =
+        printed(&["--money=POST /a", "--reference=/id", "--money=POST /b", "--reference=/n"]);
+    for (original, route, position, query) in [
+        (plain.clone(), "POST /a", 0, "?id={/id}&"),
+        (plain.trim_end().to_owned(), "POST /b", 1, "?n={/n}&"),
+        (format!("\u{feff}{}", plain.replace('\n', "\r\n")), "POST /a", 0, "?id={/id}&"),
+    ] {
+        fs::write(&file, &original).unwrap();
+        assert!(!add("POST /other").status.success());
+        assert_eq!(fs::read_to_string(&file).unwrap(), original);
+
+        let output = add(route);
+        assert!(output.status.success(), "{output:?}");
+        let changed = fs::read_to_string(&file).unwrap();
+        assert!(original.lines().all(|line| changed.contains(line)), "{changed}");
+        let policy: Value = toml::from_str(changed.trim_start_matches('\u{feff}')).unwrap();
+        let lookup = &policy["operation"][position]["reconcile"];
+        assert!(lookup["url"].as_str().unwrap().contains(query) && lookup["unique"] == true);
+        assert!(policy["operation"][1 - position]["reconcile"].is_null());
+
+        assert!(String::from_utf8_lossy(&add(route).stderr).contains("already has a lookup"));
+    }
+}

@@ -1,4 +1,4 @@
-//! The `reconcile` table that `policy init --lookup` writes.
+//! The `reconcile` table that `policy init --lookup` and `policy add-lookup` write.
 
 use clap::error::ErrorKind;
 
@@ -22,9 +22,9 @@ not_found = { "/paid" = false, "/error" = { exists = false } }
 release_after = DURATION
 # How long your provider is sure to show a charge. After a restore, it must exceed the backup's age.
 max_age = "30d"
-# If no two orders have the same number, even those of different users, and each is paid at most
-# once, remove the # below. A charge then completes the blocked key. Otherwise the charge may be
-# that of another request, and the key waits for an operator.
+# If no two orders have the same number, even those of different users, and your handler refuses a
+# second payment of an order, remove the # below. oncegate does not enforce that. A charge then
+# completes the blocked key. Otherwise it may be another request's, and waits for an operator.
 # unique = true
 "#;
 
@@ -38,12 +38,16 @@ const RANDOM: &str = "{random}";
 
 /// A `--lookup` with its `--release-after`.
 #[derive(Debug)]
-pub(super) struct Lookup {
+pub(in crate::cli::policy) struct Lookup {
     url: String,
     release_after: String,
 }
 
 impl Lookup {
+    pub(in crate::cli::policy) fn new(url: String, release_after: String) -> Self {
+        Self { url, release_after }
+    }
+
     /// Pairs the values of the two flags in their order. Providers differ, so there is no default.
     pub(super) fn pair(urls: Vec<String>, waits: Vec<String>) -> Result<Vec<Self>, clap::Error> {
         if waits.len() < urls.len() {
@@ -54,10 +58,10 @@ impl Lookup {
             return Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
         }
         let pairs = urls.into_iter().zip(waits);
-        Ok(pairs.map(|(url, release_after)| Self { url, release_after }).collect())
+        Ok(pairs.map(|(url, release_after)| Self::new(url, release_after)).collect())
     }
 
-    pub(super) fn table(&self, route: &str, references: &[String]) -> String {
+    pub(in crate::cli::policy) fn table(&self, route: &str, references: &[String]) -> String {
         let mut url = with_fields(&self.url, route, references);
         if !url.contains(RANDOM) {
             url = with_query(&url, &format!("nocache={RANDOM}"));
