@@ -13,8 +13,12 @@ export interface Format {
 interface Place {
   name: string;
   path: string;
-  /** The value is in an instance or a JSON form, whose functions are no part of the result. */
-  skipsFunctions: boolean;
+  /** The value is itself a field of an instance or of its JSON form, beside data. */
+  isField?: boolean;
+  /** The value is below a field of an instance that starts with `_`. */
+  isPrivate?: boolean;
+  /** An error of an HTTP client holds the request's credentials, and only its functions show that. */
+  isInError?: boolean;
 }
 
 interface Convertible {
@@ -33,7 +37,7 @@ export function refusalOfWork(work: unknown): string | undefined {
 /** Throws `SerializationError` unless `encoded`, which stands for `result`, is data throughout. */
 export function dataOf(result: unknown, encoded: unknown, format: Format = {}): unknown {
   const converter = new Converter(format);
-  const data = converter.read(() => encoded, { name: "", path: "result", skipsFunctions: false });
+  const data = converter.read(() => encoded, { name: "", path: "result" });
   const { failure } = converter;
   if (failure) throw new SerializationError(result, failure.cause, failure.path);
   return data ?? null;
@@ -62,7 +66,7 @@ class Converter {
     const value = hasForm ? (original as Convertible).toJSON(place.name) : original;
     if (tagOf(value) === "Promise" && has(value, "then")) ignoreRejection(value);
 
-    if (place.skipsFunctions && isFunction(value) && !has(value, "then")) return undefined;
+    if (isSkipped(value, place)) return undefined;
     if (typeof value === "bigint" && this.format.hasBigInt) return value;
     const loss = lossOf(value);
     if (loss) throw new TypeError(`it is ${loss}`);
@@ -75,10 +79,16 @@ class Converter {
     this.#parents.add(value);
     try {
       // The JSON form of a lazy value, such as an Effect, has the functions that it has not run.
-      const isOfClass = hasForm ? !isLazy(original as object) : isInstance(value);
-      const skipsFunctions = place.skipsFunctions || (isOfClass && hasData(value));
-      const inner = { ...place, skipsFunctions };
+      const isUnfinished = hasForm && isLazy(original as object);
+      const inner = {
+        ...place,
+        isField: false,
+        isPrivate: place.isPrivate && !isUnfinished,
+        isInError: place.isInError || original instanceof Error || tagOf(original) === "Error",
+      };
       if (Array.isArray(value)) return this.#itemsOf(value, inner);
+
+      inner.isField = (hasForm ? !isUnfinished : isInstance(value)) && hasData(value);
       return this.#membersOf(this.format.select?.(value, original) ?? value, inner);
     } finally {
       this.#parents.delete(value);
@@ -93,13 +103,23 @@ class Converter {
   }
 
   #membersOf(owner: object, place: Place): object {
+    const names = Object.keys(owner);
+    const hasPrivateFields = isInstance(owner) && names.some((name) => !name.startsWith("_"));
     const members: [string, unknown][] = [];
-    for (const name of Object.keys(owner)) {
+    for (const name of names) {
       const path = place.path + (IDENTIFIER.test(name) ? `.${name}` : `[${JSON.stringify(name)}]`);
-      members.push([name, this.read(() => Reflect.get(owner, name), { ...place, name, path })]);
+      const isPrivate = place.isPrivate || (hasPrivateFields && name.startsWith("_"));
+      const inner = { ...place, name, path, isPrivate };
+      members.push([name, this.read(() => Reflect.get(owner, name), inner)]);
     }
     return Object.fromEntries(members);
   }
+}
+
+/** A library's object may hold its helpers, as a job of BullMQ and a result of pg do. */
+function isSkipped(value: unknown, { isField, isPrivate, isInError }: Place): boolean {
+  if (typeof value !== "function" || has(value, "then") || isInError) return false;
+  return Boolean(isField || isPrivate);
 }
 
 /** Names the kind of a value that JSON cannot hold. */
@@ -150,15 +170,8 @@ function isInstance(value: object): boolean {
 
 /** An object that has nothing but functions only describes work. This calls no getter. */
 function hasData(owner: object): boolean {
-  return Object.keys(owner).some((name) => {
-    const member: unknown = Object.getOwnPropertyDescriptor(owner, name)?.value;
-    const items: unknown[] = Array.isArray(member) && member.length ? member : [member];
-    return !items.every(isFunction);
-  });
-}
-
-function isFunction(value: unknown): boolean {
-  return typeof value === "function";
+  const fields = Object.keys(owner).map((name) => Object.getOwnPropertyDescriptor(owner, name));
+  return fields.some((field) => typeof field?.value !== "function");
 }
 
 /** The caller gets the promise with the error. Its own `then` could start a lazy query. */

@@ -6,6 +6,7 @@ import { createServer } from "node:http";
 import { Readable } from "node:stream";
 import { test } from "node:test";
 
+import axios from "axios";
 import { Effect } from "effect";
 import { type Grant, IndeterminateError, NotReplayableError, SerializationError } from "oncegate";
 import { type Adapter, BlockedError, Journal } from "oncegate/journal";
@@ -39,6 +40,11 @@ const journal = new Journal(adapter);
 
 class Batch {
   constructor(readonly items: unknown) {}
+}
+
+class Ok {
+  ok = true;
+  constructor(readonly value: unknown) {}
 }
 
 class Collection {
@@ -108,6 +114,12 @@ const REFUSED: Record<string, () => unknown> = {
   "a callable query in an entity": () =>
     Object.assign(new Subscriber(), { charge: Object.assign(() => 1, { then: pay }) }),
   "an Effect": () => Effect.promise(pay),
+  "an Effect in an instance": () => new Ok(Effect.promise(pay)),
+  "an Effect in a private field": () => Object.assign(new Cart(), { _next: Effect.promise(pay) }),
+  "a function beside data in an instance": () => new Ok({ id: 1, charge: pay }),
+  "a list of functions in an instance": () => new Ok([pay]),
+  "an instance with a function in an error": () =>
+    Object.assign(new Error(), { request: new Ok(pay) }),
   "a lazy iterable beside data": () => ({ id: 1, [Symbol.iterator]: payAll }),
   "a collection with private items": () => new Collection(),
   "a collection's iterator": () => new Map([[1, 2]]).values(),
@@ -145,6 +157,28 @@ for (const [name, work] of Object.entries(REFUSED)) {
   });
 }
 
+test("the credentials in an error of axios are never stored", async () => {
+  const request = axios.get("/", {
+    headers: { authorization: "Bearer secret" },
+    adapter: (config) => Promise.reject(new axios.AxiosError("declined", "402", config)),
+  });
+  const error = await request.catch((reason: unknown) => reason);
+  const results = [
+    await Promise.allSettled([request]),
+    { ok: false, error },
+    new Ok(error),
+    Object.assign(new Cart(), { _error: error }),
+  ];
+  for (const result of results) {
+    const work = (): unknown => result;
+    await assert.rejects(new InMemoryClient().run("jobs", 1, 1, work), SerializationError);
+
+    // A journal removes an error's request instead.
+    const attempt = await journal.beginHeader(null);
+    assert.doesNotMatch(JSON.stringify(await attempt.call("pay", work)), /secret/);
+  }
+});
+
 const FINISHED: Record<string, [() => unknown, unknown]> = {
   "nothing": [() => undefined, null],
   "empty values": [() => [[], {}, new Map(), new (class Ack {})()], [[], {}, {}, {}]],
@@ -154,8 +188,16 @@ const FINISHED: Record<string, [() => unknown, unknown]> = {
   "an entity with private fields": [() => new Subscriber(), { id: 1 }],
   "a collection with public items": [() => new Cart(), { items: [1] }],
   "an entity with functions": [
-    () => Object.assign(new Subscriber(), { save: pay, hooks: { after: pay } }),
-    { id: 1, hooks: {} },
+    () => Object.assign(new Subscriber(), { save: pay, _hooks: { after: pay } }),
+    { id: 1, _hooks: {} },
+  ],
+  "an entity with a function in an instance": [
+    () => new Ok([Object.assign(new Subscriber(), { save: pay })]),
+    { ok: true, value: [{ id: 1 }] },
+  ],
+  "an error with only data": [
+    () => ({ error: Object.assign(new Error("no"), { toJSON: () => ({ code: 402 }) }) }),
+    { error: { code: 402 } },
   ],
   "a JSON form with a function": [() => [{ toJSON: () => ({ id: 1, retry: pay }) }], [{ id: 1 }]],
   "one object in two places": [() => Array(2).fill({ id: 1 }), [{ id: 1 }, { id: 1 }]],
