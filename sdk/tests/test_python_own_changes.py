@@ -5,8 +5,10 @@ import contextvars
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Annotated
 
+import gevent
 import oncegate
 import pytest
 from fastapi import Depends, FastAPI
@@ -22,6 +24,7 @@ from sqlalchemy.orm import (
     relationship,
     selectinload,
 )
+from sqlalchemy.orm.attributes import flag_dirty
 from test_python_guarantee import next_run
 
 
@@ -197,6 +200,56 @@ def test_a_change_in_the_works_thread_pool_needs_a_commit(client, engine, key):
             client.run("jobs", key, 1, lambda _: pool.submit(see, user).result())
 
 
+def in_pool(change, user):
+    with ThreadPoolExecutor() as pool:
+        pool.submit(change, user).result()
+
+
+def in_greenlet(change, user):
+    gevent.spawn(change, user).get()
+
+
+@pytest.mark.parametrize("spawn", [in_pool, in_greenlet])
+@pytest.mark.parametrize("end", [id, Session.flush, Session.commit])
+def test_a_change_elsewhere_to_what_the_work_loaded_needs_a_commit(client, engine, key, spawn, end):
+    def work(grant):
+        spawn(see, user := db.get(Customer, 1))
+        end(db)
+        return user.id
+
+    with Session(engine) as db, suppress(oncegate.UncommittedError):
+        client.run("jobs", key, 1, work)
+    assert next_run(client, key) == (1 if end is Session.commit else "IndeterminateError")
+
+
+def test_a_change_in_an_async_works_executor_needs_a_commit(cluster, engine, key):
+    async def work(grant):
+        await asyncio.get_running_loop().run_in_executor(None, see, db.get(Customer, 1))
+
+    async def scenario():
+        async with oncegate.AsyncClient(cluster.endpoints, "dev") as client:
+            await client.run("jobs", key, 1, work)
+
+    with Session(engine) as db, pytest.raises(oncegate.UncommittedError):
+        asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("flagger", ["caller", "work"])
+def test_an_outbox_row_belongs_to_whoever_flagged_its_object(client, engine, key, flagger):
+    def work(grant):
+        if flagger == "work":
+            flag_dirty(user)
+        return db.query(Payment).count()
+
+    with Session(engine) as db, suppress(oncegate.UncommittedError):
+        user = db.get(Customer, 1)
+        event.listen(db, "before_flush", lambda *_: db.add(Payment()), once=True)
+        if flagger == "caller":
+            flag_dirty(user)
+        client.run("jobs", key, 1, work)
+    assert next_run(client, key) == (4 if flagger == "caller" else "IndeterminateError")
+
+
 def test_a_change_in_a_session_of_a_connection_needs_a_commit(client, engine, key):
     with engine.connect() as connection, Session(connection) as db:
         user = contextvars.Context().run(db.get, Customer, 1)
@@ -214,8 +267,16 @@ def test_a_flush_in_an_inner_run_belongs_to_the_outer_work(client, engine, key):
     assert [next_run(client, it) for it in (key, key + "a")] == ["IndeterminateError", 4]
 
 
-def test_classes_that_were_in_use_before_the_first_client_are_followed(cluster, key):
-    program = """if True:
+@pytest.mark.parametrize(
+    ("before", "work", "is_refused"),
+    [
+        ("pass", "setattr(user, 'id', 7)", True),
+        ("pass", "db.delete(user) or db.query(User).count()", True),
+        ("db.delete(user)", "db.query(User).count()", False),
+    ],
+)
+def test_a_session_from_before_the_first_client(cluster, key, before, work, is_refused):
+    program = f"""if True:
         import sys, oncegate
         from sqlalchemy import create_engine, orm
 
@@ -226,11 +287,13 @@ def test_classes_that_were_in_use_before_the_first_client_are_followed(cluster, 
             __tablename__ = "users"
 
         Base.metadata.create_all(engine := create_engine("sqlite://"))
-        db = orm.Session(engine)
+        db = orm.Session(engine, autoflush=False)
         db.add(user := User())
         db.flush()
+        {before}
         with oncegate.Client(sys.argv[1], "dev") as client:
-            client.run("jobs", sys.argv[2], 1, lambda grant: setattr(user, "id", 7))
+            client.run("jobs", sys.argv[2], 1, lambda grant: {work})
     """
     command = [sys.executable, "-c", program, cluster.endpoints[0], key]
-    assert "UncommittedError" in subprocess.run(command, capture_output=True, text=True).stderr
+    result = subprocess.run(command, capture_output=True, text=True)
+    assert "UncommittedError" in result.stderr if is_refused else result.returncode == 0

@@ -1,7 +1,7 @@
 """Tells a work's changes to SQLAlchemy's objects from those of its caller."""
 
-import threading
-from collections.abc import Iterable, Iterator
+import asyncio
+from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from importlib import import_module
@@ -12,15 +12,15 @@ from .private import warn_of_change
 
 # The work of this context, and the works around it.
 _enclosing: ContextVar[tuple["Edits", ...]] = ContextVar("oncegate_edits", default=())
-# Every session, with the running works whose callers have used it.
+# Every session, with the running works that have used it, or whose callers have.
 _works_of: WeakKeyDictionary[Any, set["Edits"]] = WeakKeyDictionary()
 
 
 class Edits:
     """The objects that one work has added, changed or deleted."""
 
-    def __init__(self) -> None:
-        self.thread = threading.get_ident()
+    def __init__(self, known: list[Any]) -> None:
+        self.loop = _running_loop()
         self.sessions: WeakSet[Any] = WeakSet()
         self._states: WeakSet[Any] = WeakSet()
         self._flushing_for_caller: WeakSet[Any] = WeakSet()
@@ -28,6 +28,25 @@ class Edits:
         # A deletion causes no event, and the work may use a session that its context does not know.
         sessions = filter(None, (reference() for reference in _works_of.keyrefs()))
         self._deleted_before = {id(it): it for session in sessions for it in session.deleted}
+        self._flagged_before = {state for session in known for state in _flagged_in(session)}
+
+        self._groups: list[set[Edits]] = []
+        self._has_ended = False
+        for session in known:
+            self.follow(session)
+
+    def follow(self, session: Any) -> None:
+        """Also count the session's changes outside the work's context, as in a thread pool."""
+        works = _works_of.setdefault(session, set())
+        if self not in works and not self._has_ended:
+            works.add(self)
+            self._groups.append(works)
+
+    def end(self) -> None:
+        """A task that the work has started may keep its context for much longer."""
+        self._has_ended = True
+        for works in self._groups:
+            works.discard(self)
 
     def unflushed_in(self, session: Any) -> list[object]:
         inspect = import_module("sqlalchemy").inspect
@@ -48,7 +67,7 @@ class Edits:
 
     def note_flush(self, session: Any) -> None:
         self.note_flush_end(session)
-        if not self.unflushed_in(session):
+        if not self.unflushed_in(session) and _flagged_in(session) <= self._flagged_before:
             self._flushing_for_caller.add(session)
 
     def note_flush_end(self, session: Any) -> None:
@@ -56,19 +75,20 @@ class Edits:
 
 
 @contextmanager
-def recording(sessions: Iterable[Any]) -> Iterator[Edits]:
+def recording(sessions: list[Any]) -> Iterator[Edits]:
     """Surrounds a work, whose caller has used these sessions."""
-    groups = [_works_of.setdefault(session, set()) for session in sessions]
-    edits = Edits()
-    for works in groups:
-        works.add(edits)
+    edits = Edits(sessions)
     token = _enclosing.set((*_enclosing.get(), edits))
     try:
         yield edits
     finally:
         _enclosing.reset(token)
-        for works in groups:
-            works.discard(edits)
+        edits.end()
+
+
+def note_use(session: Any) -> None:
+    for edits in _enclosing.get():
+        edits.follow(session)
 
 
 def listen(library: Any) -> None:
@@ -89,6 +109,16 @@ def listen(library: Any) -> None:
         for member in list(vars(kind).values()):
             if isinstance(member, library.orm.attributes.InstrumentedAttribute):
                 follow(member)
+    for session in _existing_sessions(library):
+        _works_of.setdefault(session, set())
+
+
+def _existing_sessions(library: Any) -> list[Any]:
+    if not hasattr(library.orm.session, "_sessions"):
+        part = "SQLAlchemy's orm.session._sessions"
+        warn_of_change(part, "a deletion before the first client counts as the work's write")
+        return []
+    return list(filter(None, (it() for it in library.orm.session._sessions.valuerefs())))
 
 
 def _mapped_classes() -> list[type]:
@@ -113,11 +143,24 @@ def _note_change(state: Any, *_: object) -> None:
     if session is None:  # The object counts once it is added to one.
         return
 
-    # A work's thread pool may lack its context. Another task of its own thread is not the work.
+    # A work's threads and greenlets may lack its context, but its own tasks inherit it.
     works = tuple(_works_of.get(session, ()))
-    in_other_threads = [it for it in works if it.thread != threading.get_ident()]
-    for edits in (*_enclosing.get(), *in_other_threads):
+    outside_loop = [it for it in works if it.loop is None or it.loop is not _running_loop()]
+    for edits in (*_enclosing.get(), *outside_loop):
         edits.note_change(session, state)
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
+def _flagged_in(session: Any) -> set[Any]:
+    """`flag_dirty` causes no event, but lets a listener of the next flush write for an object."""
+    states = map(import_module("sqlalchemy").inspect, session.dirty)
+    return {state for state in states if not state.committed_state}
 
 
 def _note_flush(session: Any, *_: object) -> None:

@@ -110,6 +110,8 @@ def _listen() -> None:
 
 
 def note_session(session: Any, *_: object) -> None:
+    _edits.note_use(session)
+
     # A session that is bound to a connection, like the step's, has no transaction of its own.
     is_joined = isinstance(session.bind, import_module("sqlalchemy").engine.Connection)
     if not is_joined and (sessions := _sessions.get()) is not None:
