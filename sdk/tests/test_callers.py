@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from functools import cache
-from itertools import islice
+from itertools import islice, pairwise
 
 import httpx
 import pytest
@@ -226,7 +226,9 @@ def test_only_a_stored_redirect_is_an_outcome(pay: Pay, front: Front, api: Api) 
 
 @libraries
 def test_stored_redirect_to_a_sign_in_page_is_unknown(pay: Pay, front: Front, api: Api) -> None:
-    for page in ("/login", "/accounts/login/?next=/pay", "/users/sign_in", "/login;jsessionid=1"):
+    pages = ["/login", "/accounts/login/?next=/pay", "/users/sign_in", "/login;jsessionid=1"]
+    pages += ["/oauth/authorize?client_id=a", "/oauth2/authorize", "/oauth2/start", "/wp-login.php"]
+    for page in [*pages, "/realms/shop/protocol/openid-connect/auth"]:
         api.replies = [(302, [("location", page)], "")]
         assert pay() == {"unknown": front.keys[-1], "status": 200}
 
@@ -236,17 +238,43 @@ def test_stored_redirect_to_a_sign_in_page_is_unknown(pay: Pay, front: Front, ap
 
 
 @pytest.mark.parametrize("client", ["python", "asyncio", "typescript-fetch"])
-def test_sign_in_page_may_lead_to_a_provider(pay: Pay, front: Front, api: Api) -> None:
-    front.faults = ["none", (302, [("location", "/authorize")], "")]
-    api.replies = [(302, [("location", "/login")], "")]
-    assert pay() == {"unknown": front.keys[0], "status": 200}
+@pytest.mark.parametrize(
+    ("chain", "is_outcome"),
+    [
+        ("/sso?next=/receipt /receipt", True),
+        ("/receipt /sso /receipt", True),
+        ("{other}/oauth/authorize {own}/receipt", True),
+        ("/payments/7/authorize", True),
+        ("{other}/acs/login", True),
+        ("{other}/checkout {other}/signin", True),
+        ("/receipt /accounts/login", False),
+        ("/accounts/login {other}/authorize", False),
+        ("{other}/login", False),
+        ("{other}/oauth2/authorize {other}/identify", False),
+        ("/start {other}/common/oauth2/v2.0/authorize", False),
+    ],
+)
+def test_chain_of_redirects(pay: Pay, front: Front, api: Api, chain: str, is_outcome: bool) -> None:
+    with closing(Front()) as other:
+        other.reset(front.gateway, api)
+        pages = chain.format(own=front.url, other=other.url).split()
+        api.replies = [(303, [("location", pages[0])], "")]
+        front.faults = ["none"]
+        for source, target in pairwise(pages):
+            server = other if source.startswith(other.url) else front
+            server.faults.append((302, [("location", target)], ""))
+        assert pay() == (PAGE if is_outcome else {"unknown": front.keys[0], "status": 200})
+        assert front.faults == other.faults == []
 
 
 @wrappers
 def test_only_an_account_request_may_end_at_the_sign_in_page(pay: Pay, api: Api) -> None:
     accounts = ["/login", "/session", "/logout", "/users/sign_up", "/accounts/register/"]
     accounts += ["/password/reset/7", "/reset-password?token=7", "/users/password"]
+    accounts += ["/api/sessions", "/auth/reset", "/auth/verify-email", "/users", "/api/v1/signup"]
+    accounts += ["/oauth2/sign_out", "/reset/NDI1/set-password/"]
     payments = ["/signup/pay", "/checkout/sessions", "/password-manager/buy", "/pay?from=/signup"]
+    payments += ["/events/7/register", "/courses/c_1/signup", "/plans/users", "/auth/capture"]
     api.replies = [(303, [("location", "/login")], "")] * len(accounts + payments)
     assert [path for path in accounts + payments if pay(path) == PAGE] == accounts
 

@@ -55,14 +55,19 @@ interface Verdict {
 
 const LOST: Verdict = { kind: "unknown", isRetryable: true };
 const STREAM = /^(text\/event-stream|application\/(x-ndjson|jsonl))/i;
-const SIGN_IN_PATH = /\/((log|sign)[-_]?(in|on)|sso|sessions?\/new)(\.\w+)?\/?$/i;
-/** The requests whose outcome is often the sign-in page. */
+// Python's _sign_in.py has the same patterns.
+const SIGN_IN_PATH = /\/((wp-)?(log|sign)[-_]?(in|on)|sso|sessions?\/new)(\.\w+)?\/?$/i;
+const OAUTH_PATH = /\/(oauth2?(\/v[\d.]+)?\/(authorize|start)|openid-connect\/auth)\/?$/i;
+/** The requests whose outcome is often the sign-in page, unless an ID comes first. */
 const ACCOUNT_PATHS = [
   SIGN_IN_PATH,
+  OAUTH_PATH,
   /\/((log|sign)[-_]?(out|off|up)|register|registration|passwords?)(\.\w+)?\/?$/i,
-  /(set|forgot)[-_/]?password|passwords?[-_/]?reset/i,
-  /^\/sessions?\/?$/i,
+  /\/(auth\/(reset|verify)|(verify|confirm)[-_]?email)\/?$/i,
+  /^(\/users|(\/api)?(\/v\d+)?\/sessions?)\/?$/i,
 ];
+const ID_SEGMENT = /\/(?!v[\d.]+\/|o?auth\d\/)[^/\d]*\d[^/]*\//i;
+const RESET_PATH = /(set|forgot)[-_/]?password|passwords?[-_/]?reset/i;
 /** The gateway refuses this path, so no handler runs for it. */
 const RESERVED_PATH = "/.oncegate";
 const REDIRECTS = [301, 302, 303, 307, 308];
@@ -79,6 +84,8 @@ const unresolved = new Set<string>();
 const clones = new WeakMap<Response, Response>();
 /** For a page, the headers of the redirect that answered the request itself. */
 const redirects = new WeakMap<Response, Headers>();
+/** For a page, the addresses to which the request itself was redirected. A browser hides them. */
+const targetsOf = new WeakMap<Response, URL[]>();
 let hasWarnedOfRedirect = false;
 
 /**
@@ -119,7 +126,7 @@ export function idempotentFetch(options: FetchOptions = {}): typeof fetch {
     const credentials = init?.credentials ?? given?.credentials;
     const isDiversion: CheckPage = (page, signal) =>
       isSignIn?.(page) ??
-      (looksLikeSignIn(page, url) ||
+      (looksLikeSignIn(page, new URL(url)) ||
         isDiverted(page, () => sendProbe(send, url, { ...rest, headers, credentials, signal })));
     return call.run(resend, isDiversion, key, ownKey !== undefined, refresh && renew);
   };
@@ -179,6 +186,7 @@ async function follow(
     ? await send(target.href, { ...init, headers, method: "GET", body: null })
     : await follow(send, target.href, { ...init, headers }, hops + 1);
   if (becomesGet || isStored(response.headers)) redirects.set(page, response.headers);
+  targetsOf.set(page, [target, ...(targetsOf.get(page) ?? [])]);
   return Object.defineProperty(page, "redirected", { value: true });
 }
 
@@ -320,13 +328,29 @@ function isStored(headers: Headers): boolean {
 }
 
 /** oncegate also stores the redirect with which an API answers an expired session. */
-function looksLikeSignIn(page: Response, requestUrl: string): boolean {
-  const pathOf = (url: string): string => new URL(url, requestUrl).pathname.replace(/;.*/, "");
-  if (ACCOUNT_PATHS.some((it) => it.test(pathOf(requestUrl)))) return false;
+function looksLikeSignIn(page: Response, request: URL): boolean {
+  if (concernsAccount(pathOf(request))) return false;
 
-  // A sign-in page may redirect further, as to an identity provider.
-  const firstTarget = redirects.get(page)?.get("location") ?? page.url;
-  return [firstTarget, page.url].some((url) => SIGN_IN_PATH.test(pathOf(url)));
+  const end = new URL(page.url, request);
+  const targets = targetsOf.get(page);
+  if (OAUTH_PATH.test(pathOf(end))) return true;
+  if (!targets || end.host === request.host) return SIGN_IN_PATH.test(pathOf(end));
+
+  // A bank or a payment provider may have a sign-in of its own, so the API's redirect decides.
+  return targets.some((target) => {
+    const path = pathOf(target);
+    const start = path.search(SIGN_IN_PATH);
+    return OAUTH_PATH.test(path) || start === 0 || (start > 0 && target.host === request.host);
+  });
+}
+
+function concernsAccount(path: string): boolean {
+  if (RESET_PATH.test(path)) return true;
+  return !ID_SEGMENT.test(path) && ACCOUNT_PATHS.some((it) => it.test(path));
+}
+
+function pathOf(url: URL): string {
+  return url.pathname.replace(/;.*/, "");
 }
 
 /** Whether a redirect has led to this page without an outcome of the request. */

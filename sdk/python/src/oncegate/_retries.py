@@ -53,8 +53,8 @@ class Call:
     ) -> None:
         self.key, self._is_own_key = key, is_own_key
         self._is_sign_in = is_sign_in
-        self._redirected: list[httpx.URL] = []
-        """The addresses that have answered with a redirect, starting with the request's own."""
+        self._redirected: list[httpx.Request] = []
+        """The requests that were answered with a redirect, starting with the caller's own."""
         self.verdict = Verdict("refusal")
         self._deadline = time.monotonic() + seconds
         self._backoff = 0.1
@@ -78,7 +78,7 @@ class Call:
             if result.request.method in ("POST", "PATCH"):
                 self._is_diverted = _is_diversion(result)
             if self.verdict.kind == "redirect":
-                self._redirected.append(result.request.url)
+                self._redirected.append(result.request)
             elif self.verdict.kind == "outcome" and self._redirected and self._is_other(result):
                 self.verdict = Verdict("unknown")
             pause = max(pause, _retry_after(result))
@@ -110,8 +110,7 @@ class Call:
     def _is_other(self, page: httpx.Response) -> bool:
         """Whether the page at the end of the redirects is not the request's outcome."""
         if self._is_sign_in is None:
-            request, *targets = *self._redirected, page.request.url
-            return self._is_diverted or looks_like_sign_in(request, targets)
+            return self._is_diverted or looks_like_sign_in([*self._redirected, page.request])
         try:
             return self._is_sign_in(page)
         except Exception as error:  # Any other type would say that nothing has run.

@@ -1,25 +1,48 @@
-"""Recognizes a redirect to a sign-in page by the usual addresses."""
+"""Recognizes a redirect to a sign-in page by the usual addresses, as fetch.ts does."""
 
 import re
+from itertools import pairwise
 
 import httpx
 
-_SIGN_IN_PATH = r"/((log|sign)[-_]?(in|on)|sso|sessions?/new)(\.\w+)?/?$"
-# The requests whose outcome is often the sign-in page.
+_SIGN_IN_PATH = r"/((wp-)?(log|sign)[-_]?(in|on)|sso|sessions?/new)(\.\w+)?/?$"
+_OAUTH_PATH = r"/(oauth2?(/v[\d.]+)?/(authorize|start)|openid-connect/auth)/?$"
+# The requests whose outcome is often the sign-in page, unless an ID comes first.
 _ACCOUNT_PATHS = (
     _SIGN_IN_PATH,
+    _OAUTH_PATH,
     r"/((log|sign)[-_]?(out|off|up)|register|registration|passwords?)(\.\w+)?/?$",
-    r"(set|forgot)[-_/]?password|passwords?[-_/]?reset",
-    r"^/sessions?/?$",
+    r"/(auth/(reset|verify)|(verify|confirm)[-_]?email)/?$",
+    r"^(/users|(/api)?(/v\d+)?/sessions?)/?$",
 )
+_ID_SEGMENT = r"/(?!v[\d.]+/|o?auth\d/)[^/\d]*\d[^/]*/"
+_RESET_PATH = r"(set|forgot)[-_/]?password|passwords?[-_/]?reset"
 
 
-def looks_like_sign_in(request: httpx.URL, targets: list[httpx.URL]) -> bool:
+def looks_like_sign_in(chain: list[httpx.Request]) -> bool:
     """oncegate also stores the redirect with which an API answers an expired session."""
-    if any(_matches(pattern, request) for pattern in _ACCOUNT_PATHS):
+    request, end = chain[0].url, chain[-1].url
+    if _concerns_account(request):
         return False
-    # A sign-in page may redirect further, as to an identity provider.
-    return any(_matches(_SIGN_IN_PATH, target) for target in targets)
+    if _matches(_OAUTH_PATH, end):
+        return True
+    if end.netloc == request.netloc:
+        return _matches(_SIGN_IN_PATH, end)
+
+    # A bank or a payment provider may have a sign-in of its own, so the API's redirect decides.
+    targets = [target.url for source, target in pairwise(chain) if source.method != "GET"]
+    return any(_begins_sign_in(target, request) for target in targets)
+
+
+def _begins_sign_in(target: httpx.URL, request: httpx.URL) -> bool:
+    anchor = "" if target.netloc == request.netloc else "^"
+    return _matches(_OAUTH_PATH, target) or _matches(anchor + _SIGN_IN_PATH, target)
+
+
+def _concerns_account(url: httpx.URL) -> bool:
+    if _matches(_RESET_PATH, url):
+        return True
+    return not _matches(_ID_SEGMENT, url) and any(_matches(it, url) for it in _ACCOUNT_PATHS)
 
 
 def _matches(pattern: str, url: httpx.URL) -> bool:
