@@ -207,8 +207,14 @@ fn plain_handler_passes_wherever_its_key_is() {
             for name in [CUT_BEFORE, CUT_AFTER, "gateway dies"] {
                 report.has(name, WAITS, "journal");
             }
+            // This API accepts a damaged credential too, which a webhook is not sent.
+            let expected = if settings == hook { 8 } else { 9 };
             let effects = shop.effects();
-            assert_eq!(effects.lines().filter(|it| it.contains(sent)).count(), 8, "{effects}");
+            assert_eq!(
+                effects.lines().filter(|it| it.contains(sent)).count(),
+                expected,
+                "{effects}"
+            );
             assert!(!effects.contains("verify"), "{effects}");
         }))
         .await;

@@ -2,8 +2,8 @@
 //!
 //! A block has the route's counts and then its findings. Each finding says what happened, asks one
 //! question, names the setting that follows from the answer, and links to the manual. The manual
-//! and `--json` have the rest. A paragraph that several routes share stands once, with those routes.
-//! Of the routes without a finding, only a few get a block.
+//! and `--json` have the rest. A paragraph that several routes share stands once, with those
+//! routes. Of the routes without a finding, only a few get a block.
 
 use std::collections::BTreeMap;
 

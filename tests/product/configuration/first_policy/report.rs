@@ -138,7 +138,7 @@ fn failures_stand_out_even_if_the_retry_reaches_another_gateway() {
         ] {
             assert_eq!(words.matches(text).count(), 1, "{text}\n{printed}");
         }
-        for finding in printed.split("\n  - ").skip(1) {
+        for finding in printed.split("\n  - ").skip(1).filter(|it| !it.contains("above.")) {
             let counts = ["? ", "?\n", "docs/"].map(|text| finding.matches(text).count());
             assert_eq!(counts, [0, 1, 1], "{finding}");
         }

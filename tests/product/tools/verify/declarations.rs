@@ -8,8 +8,8 @@ use crate::support::run;
 #[test]
 fn unique_order_must_be_paid_once_under_two_keys() {
     const NAME: &str = "one order under two keys";
-    let lookup = "references = ['/order']\n[operation.reconcile]\nurl = 'http://ADDRESS/?{/order}'\n\
-                  found = { '/paid' = true }\nunique = true";
+    let lookup = "references = ['/order']\n[operation.reconcile]\n\
+                  url = 'http://ADDRESS/?{/order}'\nfound = { '/paid' = true }\nunique = true";
     run(async {
         let verify =
             async |body| Shop::start(&[AUTH, PAY, lookup]).await.verify(&["--body", body]).await;
