@@ -250,6 +250,9 @@ def test_stored_redirect_to_a_sign_in_page_is_unknown(pay: Pay, front: Front, ap
         ("/receipt /accounts/login", False),
         ("/accounts/login {other}/authorize", False),
         ("{other}/login", False),
+        ("{other}/authorize?client_id=a {other}/u/login", False),
+        ("{other}/cas/login", False),
+        ("/oauth2/authorization/okta {other}/login", False),
         ("{other}/oauth2/authorize {other}/identify", False),
         ("/start {other}/common/oauth2/v2.0/authorize", False),
     ],
@@ -272,7 +275,7 @@ def test_only_an_account_request_may_end_at_the_sign_in_page(pay: Pay, api: Api)
     accounts = ["/login", "/session", "/logout", "/users/sign_up", "/accounts/register/"]
     accounts += ["/password/reset/7", "/reset-password?token=7", "/users/password"]
     accounts += ["/api/sessions", "/auth/reset", "/auth/verify-email", "/users", "/api/v1/signup"]
-    accounts += ["/oauth2/sign_out", "/reset/NDI1/set-password/"]
+    accounts += ["/oauth2/sign_out", "/reset/NDI1/set-password/", "/b2b/logout"]
     payments = ["/signup/pay", "/checkout/sessions", "/password-manager/buy", "/pay?from=/signup"]
     payments += ["/events/7/register", "/courses/c_1/signup", "/plans/users", "/auth/capture"]
     api.replies = [(303, [("location", "/login")], "")] * len(accounts + payments)

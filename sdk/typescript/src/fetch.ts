@@ -58,6 +58,8 @@ const STREAM = /^(text\/event-stream|application\/(x-ndjson|jsonl))/i;
 // Python's _sign_in.py has the same patterns.
 const SIGN_IN_PATH = /\/((wp-)?(log|sign)[-_]?(in|on)|sso|sessions?\/new)(\.\w+)?\/?$/i;
 const OAUTH_PATH = /\/(oauth2?(\/v[\d.]+)?\/(authorize|start)|openid-connect\/auth)\/?$/i;
+/** Where Auth0, Spring Security and CAS begin a sign-in that ends on another host. */
+const PROVIDER_PATH = /(^\/authorize|\/oauth2\/authorization\/[^/]+|\/cas\/login)\/?$/i;
 /** The requests whose outcome is often the sign-in page, unless an ID comes first. */
 const ACCOUNT_PATHS = [
   SIGN_IN_PATH,
@@ -66,7 +68,7 @@ const ACCOUNT_PATHS = [
   /\/(auth\/(reset|verify)|(verify|confirm)[-_]?email)\/?$/i,
   /^(\/users|(\/api)?(\/v\d+)?\/sessions?)\/?$/i,
 ];
-const ID_SEGMENT = /\/(?!v[\d.]+\/|o?auth\d\/)[^/\d]*\d[^/]*\//i;
+const ID_SEGMENT = /\/(?!v[\d.]+\/|o?auth\d\/|b2[bc]\/)[^/\d]*\d[^/]*\//i;
 const RESET_PATH = /(set|forgot)[-_/]?password|passwords?[-_/]?reset/i;
 /** The gateway refuses this path, so no handler runs for it. */
 const RESERVED_PATH = "/.oncegate";
@@ -340,7 +342,8 @@ function looksLikeSignIn(page: Response, request: URL): boolean {
   return targets.some((target) => {
     const path = pathOf(target);
     const start = path.search(SIGN_IN_PATH);
-    return OAUTH_PATH.test(path) || start === 0 || (start > 0 && target.host === request.host);
+    if (OAUTH_PATH.test(path) || PROVIDER_PATH.test(path)) return true;
+    return start === 0 || (start > 0 && target.host === request.host);
   });
 }
 

@@ -7,6 +7,8 @@ import httpx
 
 _SIGN_IN_PATH = r"/((wp-)?(log|sign)[-_]?(in|on)|sso|sessions?/new)(\.\w+)?/?$"
 _OAUTH_PATH = r"/(oauth2?(/v[\d.]+)?/(authorize|start)|openid-connect/auth)/?$"
+# Where Auth0, Spring Security and CAS begin a sign-in that ends on another host.
+_PROVIDER_PATH = r"(^/authorize|/oauth2/authorization/[^/]+|/cas/login)/?$"
 # The requests whose outcome is often the sign-in page, unless an ID comes first.
 _ACCOUNT_PATHS = (
     _SIGN_IN_PATH,
@@ -15,7 +17,7 @@ _ACCOUNT_PATHS = (
     r"/(auth/(reset|verify)|(verify|confirm)[-_]?email)/?$",
     r"^(/users|(/api)?(/v\d+)?/sessions?)/?$",
 )
-_ID_SEGMENT = r"/(?!v[\d.]+/|o?auth\d/)[^/\d]*\d[^/]*/"
+_ID_SEGMENT = r"/(?!v[\d.]+/|o?auth\d/|b2[bc]/)[^/\d]*\d[^/]*/"
 _RESET_PATH = r"(set|forgot)[-_/]?password|passwords?[-_/]?reset"
 
 
@@ -36,7 +38,7 @@ def looks_like_sign_in(chain: list[httpx.Request]) -> bool:
 
 def _begins_sign_in(target: httpx.URL, request: httpx.URL) -> bool:
     anchor = "" if target.netloc == request.netloc else "^"
-    return _matches(_OAUTH_PATH, target) or _matches(anchor + _SIGN_IN_PATH, target)
+    return any(_matches(it, target) for it in (_OAUTH_PATH, _PROVIDER_PATH, anchor + _SIGN_IN_PATH))
 
 
 def _concerns_account(url: httpx.URL) -> bool:
