@@ -147,14 +147,23 @@ impl Worker<'_> {
         };
         let release = release.map(|release| self.allow_for_lost_gateway(release, generation));
         let Report { finding, result, status, is_hit, answer, error } = self.look_up(values).await;
-        if is_hit || generation.has_hit() {
+        // A record from before feature version 23 shows a hit only as its latest result.
+        let latest = generation.trail().and_then(|trail| Some(trail.lookup?.result));
+        if is_hit || generation.has_hit() || latest == Some(LookupResult::Ambiguous) {
             progress.note_hit();
         }
         let release = release.filter(|_| !progress.has_hit());
         let doubt = doubt.or_else(|| progress.has_hit().then(|| EARLIER_HIT.to_owned()));
         let error = error.or(doubt.filter(|_| finding == Finding::NotFound));
         if let Some(verdict) = progress.observe_any_generation(read, finding, release) {
-            return self.resolve(name, generation, verdict).await;
+            let resolved = self.resolve(name, generation, verdict).await;
+            if resolved.is_err() && is_hit {
+                // The next leader must not take a later miss for the whole truth.
+                let next_at = Some(progress.due_at());
+                let lookup = annex::Lookup::new(read.time, LookupResult::Error, status, next_at);
+                self.note(name, generation, lookup, true, answer).await.ok();
+            }
+            return resolved;
         }
         // A later lookup may still find a request that is running.
         let is_drained = read.time >= generation.drained_at();
