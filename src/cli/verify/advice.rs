@@ -159,14 +159,17 @@ pub(super) const NOT_UNIQUE: &str = "unique = true declares that your API pays a
 
 pub(super) const MAY_NOT_BE_UNIQUE: &str = "The API has accepted one order under two keys, \
     although unique = true declares that it pays an order at most once. The handler itself must \
-    refuse a second payment. Pass a --count of the charges to test that.";
+    refuse a second payment. Check that a --count of the charges does not move again.";
 
-pub(super) fn kept_refusal(status: u16) -> String {
+/// `own_status` is that of the refusal, if the policy could release a key on it.
+pub(super) fn kept_refusal(own_status: Option<u16>) -> String {
+    let advice = "The API's answer to a bad credential does not release the key, so a client whose \
+        token has expired cannot retry with a new one. Answer with 401, or add the header \
+        Idempotency-Outcome: retryable to that response.";
+    let Some(status) = own_status else { return advice.to_owned() };
     format!(
-        "The API's {status} for a bad credential does not release the key, so a client whose token \
-         has expired cannot retry with a new one. Answer with 401, or add the header \
-         Idempotency-Outcome: retryable to that response. If the route never sends {status} after \
-         an effect, you can add \"{status}\" = \"release\" to its \"store\" instead."
+        "{advice} If the route never sends {status} after an effect, you can add \
+         \"{status}\" = \"release\" to its \"store\" instead."
     )
 }
 

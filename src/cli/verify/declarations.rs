@@ -24,19 +24,30 @@ impl Session<'_> {
         self.measure(&mut run.trace).await?;
         let Some(request) = self.rig.template.with_new_key(&run.request) else { return Ok(()) };
 
+        // `--prepare` may have signed what the new key has changed.
+        let is_altered = request.body() != run.request.body();
         run.request = request;
         run.trace = Trace::default();
         self.rig.finish(&mut run).await?;
         let moved = self.rig.counts.measure(Duration::ZERO, |_| true).await?;
         run.trace.calls.extend(self.rig.providers.take_writes()?);
 
+        let is_denied = is_altered || matches!(run.trace.status(), Some(401 | 403));
+        let mut repeats = moved.iter().zip(&self.clean.moved);
         let line = if moved.iter().all(|amount| *amount == 0) {
-            Line::new(Verdict::Once)
+            match self.rig.args.prepare.is_some() && is_denied {
+                true => Line::new(Verdict::Unchecked).detail("a new key may break its signature"),
+                false => Line::new(Verdict::Once),
+            }
         } else if self.rig.args.counts.is_empty() {
             // A handler may answer the second request with the first payment.
             Line::new(Verdict::Unchecked).detail("needs --count").warn(advice::MAY_NOT_BE_UNIQUE)
-        } else {
+        } else if repeats.all(|(again, first)| *again != 0 || *first == 0) {
             Line::new(Verdict::Twice).moved(&moved).fail(advice::NOT_UNIQUE)
+        } else {
+            // Such a count may be one of attempts.
+            let line = Line::new(Verdict::Unchecked).detail("only some counts moved again");
+            line.moved(&moved).warn(advice::MAY_NOT_BE_UNIQUE)
         };
         let line = self.confirm(line).await?;
         self.report.add("one order under two keys", line);
@@ -61,15 +72,21 @@ impl Session<'_> {
         self.rig.finish(&mut run).await?;
         let refusal = run.trace.attempts.last().filter(|it| !self.clean.resembles(it));
         if let Some(status) = refusal.map(|attempt| attempt.status) {
+            let was_blocked = run.trace.waits || run.trace.is_released;
             run.request = valid;
             run.trace = Trace::default();
             self.rig.finish(&mut run).await?;
 
-            let line = match run.trace.attempts.is_empty() {
-                true => Line::new(Verdict::Hindered).warn(advice::kept_refusal(status)),
+            let may_release = (300..500).contains(&status) && status != self.clean.attempt.status;
+            let line = match was_blocked || run.trace.attempts.is_empty() {
+                true => Line::new(Verdict::Hindered)
+                    .warn(advice::kept_refusal(may_release.then_some(status))),
                 false => Line::new(Verdict::Accepted),
             };
-            let line = line.detail(format!("the API refuses a bad one with {status}"));
+            let line = line.detail(match status {
+                0 => "the API hangs up on a bad one".to_owned(),
+                _ => format!("the API refuses a bad one with {status}"),
+            });
             self.report.add("retry after a bad credential", line);
         }
         self.rig.counts.reset().await

@@ -25,6 +25,7 @@ fn refusal_of_a_bad_credential_must_release_its_key() {
     let cases = [
         ("Authorization: Bearer valid-secret", 401, "accepted", ""),
         ("Authorization: Bearer valid-secret", 400, "failed only with a key", "Answer with 401"),
+        ("Authorization: Bearer valid-secret", 500, "failed only with a key", "Answer with 401"),
         ("Cookie: theme=dark; sid=valid-secret", 302, "failed only with a key", "\"302\" = "),
     ];
     run(async {
