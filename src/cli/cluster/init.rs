@@ -33,6 +33,8 @@ const MODULES: &str = include_str!("../../../deploy/sysctl/oncegate-bbr.conf");
 const RENEWAL: &str = include_str!("../../../deploy/certificate.sh");
 const INSTALLER: &str = include_str!("init/install.sh");
 
+const HAPROXY_FILE: &str = "haproxy.cfg";
+
 /// Relative paths and their contents.
 type Files = Vec<(String, String)>;
 
@@ -172,14 +174,13 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CliError> {
 
 /// A load balancer for the gateways, unless the user already has one.
 fn haproxy(args: &InitArgs) -> Result<Option<(String, String)>, CliError> {
-    const NAME: &str = "haproxy.cfg";
-    if args.upstream.is_none() || args.dir.join(NAME).exists() {
+    if args.upstream.is_none() || args.dir.join(HAPROXY_FILE).exists() {
         return Ok(None);
     }
     let host = |node: &FirstMember| Some(node.addr.to_string().rsplit_once(':')?.0.to_owned());
     let hosts = Vec::from_iter(args.nodes.iter().filter_map(host));
     let ca_file = path::absolute(args.dir.join("ca.pem")).map_err(|it| failed(&args.dir, &it))?;
-    Ok(Some((NAME.to_owned(), balancer::configuration(&hosts, &ca_file))))
+    Ok(Some((HAPROXY_FILE.to_owned(), balancer::configuration(&hosts, &ca_file))))
 }
 
 /// Gives each host the `shared` files, and everything else that it needs.
@@ -231,6 +232,11 @@ fn report(args: &InitArgs, files: &[String], token: Option<String>) {
              next: copy node-N to host N, and run node-N/install.sh there as root",
             args.dir.display()
         );
+        if files.iter().any(|file| file.ends_with(HAPROXY_FILE)) {
+            println!("{HAPROXY_FILE} configures a load balancer for the gateways");
+        } else if args.upstream.is_some() {
+            println!("{HAPROXY_FILE} exists and was kept; check that it lists these hosts");
+        }
         return;
     }
     println!("wrote {}", files.join(", "));

@@ -67,7 +67,8 @@ fn with_lookup(text: &str, args: &AddLookupArgs) -> Result<String, String> {
     let matching = Vec::from_iter(operations.into_iter().flatten().filter(has_route));
     let [operation] = matching[..] else {
         return Err(format!(
-            "it needs exactly one [[operation]] table whose only \"match\" is {route:?}"
+            "it needs exactly one [[operation]] table whose only \"match\" is {route:?}. \
+             Otherwise copy the table that `oncegate policy init - --lookup` prints"
         ));
     };
     if operation.contains_key("reconcile") {
@@ -75,7 +76,9 @@ fn with_lookup(text: &str, args: &AddLookupArgs) -> Result<String, String> {
     }
 
     let lookup = Lookup::new(args.url.clone(), args.release_after.clone());
-    let mut table = lookup.table(route, &texts(operation.get("references")));
+    let inherited = || document.get("defaults")?.get("references");
+    let references = texts(operation.get("references").or_else(inherited));
+    let mut table = lookup.table(route, &references);
     if args.unique {
         table = table.replace("\n# unique = true", "\nunique = true");
     }
@@ -106,7 +109,8 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
 
     let old = fs::metadata(&path)?;
     file.as_file().set_permissions(old.permissions())?;
-    fchown(file.as_file(), Some(old.uid()), Some(old.gid()))?;
+    fchown(file.as_file(), Some(old.uid()), Some(old.gid()))
+        .map_err(|error| io::Error::other(format!("cannot keep its owner and group: {error}")))?;
     file.as_file().sync_all()?;
     file.persist(&path)?;
     Ok(())
