@@ -59,7 +59,7 @@ fn each_variant_that_a_shared_id_harms_is_found_and_cured() {
         ("Authorization: service", "used", LOST, rotating),
         ("Authorization: read-only", "used", "got another caller's response", rotating),
         ("X-Branch: b", "used", LOST, "scope_by = [\"header:x-branch\"]"),
-        ("X-HTTP-Method-Override: PUT", "used", LOST, "headers = [\"x-http-method-override\"]"),
+        ("X-Form-Method: PUT", "used", LOST, "headers = [\"x-form-method\"]"),
         ("Authorization: pay-only", "new", HINDERED, rotating),
         ("Authorization: stale", "new", "refused", rotating),
         ("Authorization:\nCookie: sessionid=user", "used", LOST, rotating),
@@ -91,7 +91,8 @@ fn each_variant_that_a_shared_id_harms_is_found_and_cured() {
 
 #[test]
 fn printed_policy_admits_a_request_that_failed_only_with_a_key() {
-    let guests = format!("{BY_ID}[[operation]]\nmatch = 'POST /signup'\ntenant = 'guests'");
+    let signup = "[[operation]]\nmatch = 'POST /signup'\ntenant = 'app'\nisolate = 'tenant'";
+    let guests = format!("{BY_ID}{signup}");
     let check = async |(target, header): (&str, &str)| {
         let api = Api::start().await.address;
         let report = verify(api, &guests, target, &["-H", header]).await;
