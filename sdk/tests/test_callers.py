@@ -252,6 +252,10 @@ def test_stored_redirect_to_a_sign_in_page_is_unknown(pay: Pay, front: Front, ap
         ("{other}/login", False),
         ("{other}/authorize?client_id=a {other}/u/login", False),
         ("{other}/cas/login", False),
+        ("{other}/cas/login {other}/receipt", True),
+        ("{other}/authorize?prompt=none {other}/receipt", True),
+        ("{other}/authorize?payment=7", True),
+        ("/oauth2/authorization/okta {other}/oauth2/default/v1/authorize", False),
         ("/oauth2/authorization/okta {other}/login", False),
         ("{other}/oauth2/authorize {other}/identify", False),
         ("/start {other}/common/oauth2/v2.0/authorize", False),
@@ -276,8 +280,12 @@ def test_only_an_account_request_may_end_at_the_sign_in_page(pay: Pay, api: Api)
     accounts += ["/password/reset/7", "/reset-password?token=7", "/users/password"]
     accounts += ["/api/sessions", "/auth/reset", "/auth/verify-email", "/users", "/api/v1/signup"]
     accounts += ["/oauth2/sign_out", "/reset/NDI1/set-password/", "/b2b/logout"]
+    accounts += ["/api/2024-01/logout", "/2fa/login", "/logout/all", "/api/auth/signin/github"]
+    accounts += ["/Account/ExternalLogin", "/login_check", "/j_security_check", "/auth/auth0"]
+    accounts += ["/api/auth/sign-up/email", "/api/auth/callback/credentials", "/change-password"]
     payments = ["/signup/pay", "/checkout/sessions", "/password-manager/buy", "/pay?from=/signup"]
     payments += ["/events/7/register", "/courses/c_1/signup", "/plans/users", "/auth/capture"]
+    payments += ["/catalog-in/buy", "/sign-invoice", "/invoices/7/signoff", "/blog-outreach/pay"]
     api.replies = [(303, [("location", "/login")], "")] * len(accounts + payments)
     assert [path for path in accounts + payments if pay(path) == PAGE] == accounts
 

@@ -57,19 +57,24 @@ const LOST: Verdict = { kind: "unknown", isRetryable: true };
 const STREAM = /^(text\/event-stream|application\/(x-ndjson|jsonl))/i;
 // Python's _sign_in.py has the same patterns.
 const SIGN_IN_PATH = /\/((wp-)?(log|sign)[-_]?(in|on)|sso|sessions?\/new)(\.\w+)?\/?$/i;
-const OAUTH_PATH = /\/(oauth2?(\/v[\d.]+)?\/(authorize|start)|openid-connect\/auth)\/?$/i;
-/** Where Auth0, Spring Security and CAS begin a sign-in that ends on another host. */
+const SIGN_IN_WORD = /([/_-]|external|\/do)(log[-_]?(in|on)|sign[-_]?in)([^a-z]|$)/i;
+const SIGN_OUT_WORD = /[/_-](log[-_]?(out|off)|sign[-_]?out)([^a-z]|$)/i;
+const OAUTH_PATH = /\/(oauth2?((\/\w+)?\/v[\d.]+)?\/(authorize|start)|openid-connect\/auth)\/?$/i;
+/** Where Auth0, Spring Security and CAS begin a sign-in. It may be silent, and end at a receipt. */
 const PROVIDER_PATH = /(^\/authorize|\/oauth2\/authorization\/[^/]+|\/cas\/login)\/?$/i;
 /** The requests whose outcome is often the sign-in page, unless an ID comes first. */
 const ACCOUNT_PATHS = [
   SIGN_IN_PATH,
   OAUTH_PATH,
-  /\/((log|sign)[-_]?(out|off|up)|register|registration|passwords?)(\.\w+)?\/?$/i,
+  /\/(sign[-_]?(off|up)|register|registrations?|passwords?)(\.\w+)?\/?$/i,
+  /\/(sign[-_]?up|register)\/(complete|confirm|email)\/?$/i,
+  /\/(auth\/(callback\/[^/]+|auth0|\w+_oauth2?)|users\/auth\/\w+|j_security_check)\/?$/i,
+  /\/oauth2\/authorization\/[^/]+\/?$/i,
   /\/(auth\/(reset|verify)|(verify|confirm)[-_]?email)\/?$/i,
   /^(\/users|(\/api)?(\/v\d+)?\/sessions?)\/?$/i,
 ];
 const ID_SEGMENT = /\/(?!v[\d.]+\/|o?auth\d\/|b2[bc]\/)[^/\d]*\d[^/]*\//i;
-const RESET_PATH = /(set|forgot)[-_/]?password|passwords?[-_/]?reset/i;
+const RESET_PATH = /(set|forgot|change)[-_/]?password|passwords?[-_/]?reset/i;
 /** The gateway refuses this path, so no handler runs for it. */
 const RESERVED_PATH = "/.oncegate";
 const REDIRECTS = [301, 302, 303, 307, 308];
@@ -342,13 +347,14 @@ function looksLikeSignIn(page: Response, request: URL): boolean {
   return targets.some((target) => {
     const path = pathOf(target);
     const start = path.search(SIGN_IN_PATH);
-    if (OAUTH_PATH.test(path) || PROVIDER_PATH.test(path)) return true;
+    if (OAUTH_PATH.test(path)) return true;
+    if (PROVIDER_PATH.test(path) && SIGN_IN_WORD.test(pathOf(end))) return true;
     return start === 0 || (start > 0 && target.host === request.host);
   });
 }
 
 function concernsAccount(path: string): boolean {
-  if (RESET_PATH.test(path)) return true;
+  if ([SIGN_IN_WORD, SIGN_OUT_WORD, RESET_PATH].some((it) => it.test(path))) return true;
   return !ID_SEGMENT.test(path) && ACCOUNT_PATHS.some((it) => it.test(path));
 }
 

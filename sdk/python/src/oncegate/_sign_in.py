@@ -6,19 +6,24 @@ from itertools import pairwise
 import httpx
 
 _SIGN_IN_PATH = r"/((wp-)?(log|sign)[-_]?(in|on)|sso|sessions?/new)(\.\w+)?/?$"
-_OAUTH_PATH = r"/(oauth2?(/v[\d.]+)?/(authorize|start)|openid-connect/auth)/?$"
-# Where Auth0, Spring Security and CAS begin a sign-in that ends on another host.
+_SIGN_IN_WORD = r"([/_-]|external|/do)(log[-_]?(in|on)|sign[-_]?in)([^a-z]|$)"
+_SIGN_OUT_WORD = r"[/_-](log[-_]?(out|off)|sign[-_]?out)([^a-z]|$)"
+_OAUTH_PATH = r"/(oauth2?((/\w+)?/v[\d.]+)?/(authorize|start)|openid-connect/auth)/?$"
+# Where Auth0, Spring Security and CAS begin a sign-in. It may be silent, and end at a receipt.
 _PROVIDER_PATH = r"(^/authorize|/oauth2/authorization/[^/]+|/cas/login)/?$"
 # The requests whose outcome is often the sign-in page, unless an ID comes first.
 _ACCOUNT_PATHS = (
     _SIGN_IN_PATH,
     _OAUTH_PATH,
-    r"/((log|sign)[-_]?(out|off|up)|register|registration|passwords?)(\.\w+)?/?$",
+    r"/(sign[-_]?(off|up)|register|registrations?|passwords?)(\.\w+)?/?$",
+    r"/(sign[-_]?up|register)/(complete|confirm|email)/?$",
+    r"/(auth/(callback/[^/]+|auth0|\w+_oauth2?)|users/auth/\w+|j_security_check)/?$",
+    r"/oauth2/authorization/[^/]+/?$",
     r"/(auth/(reset|verify)|(verify|confirm)[-_]?email)/?$",
     r"^(/users|(/api)?(/v\d+)?/sessions?)/?$",
 )
 _ID_SEGMENT = r"/(?!v[\d.]+/|o?auth\d/|b2[bc]/)[^/\d]*\d[^/]*/"
-_RESET_PATH = r"(set|forgot)[-_/]?password|passwords?[-_/]?reset"
+_RESET_PATH = r"(set|forgot|change)[-_/]?password|passwords?[-_/]?reset"
 
 
 def looks_like_sign_in(chain: list[httpx.Request]) -> bool:
@@ -33,16 +38,18 @@ def looks_like_sign_in(chain: list[httpx.Request]) -> bool:
 
     # A bank or a payment provider may have a sign-in of its own, so the API's redirect decides.
     targets = [target.url for source, target in pairwise(chain) if source.method != "GET"]
+    if _matches(_SIGN_IN_WORD, end) and any(_matches(_PROVIDER_PATH, it) for it in targets):
+        return True
     return any(_begins_sign_in(target, request) for target in targets)
 
 
 def _begins_sign_in(target: httpx.URL, request: httpx.URL) -> bool:
     anchor = "" if target.netloc == request.netloc else "^"
-    return any(_matches(it, target) for it in (_OAUTH_PATH, _PROVIDER_PATH, anchor + _SIGN_IN_PATH))
+    return _matches(_OAUTH_PATH, target) or _matches(anchor + _SIGN_IN_PATH, target)
 
 
 def _concerns_account(url: httpx.URL) -> bool:
-    if _matches(_RESET_PATH, url):
+    if any(_matches(it, url) for it in (_SIGN_IN_WORD, _SIGN_OUT_WORD, _RESET_PATH)):
         return True
     return not _matches(_ID_SEGMENT, url) and any(_matches(it, url) for it in _ACCOUNT_PATHS)
 
