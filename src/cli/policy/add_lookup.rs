@@ -68,7 +68,8 @@ fn with_lookup(text: &str, args: &AddLookupArgs) -> Result<String, String> {
     let [operation] = matching[..] else {
         return Err(format!(
             "it needs exactly one [[operation]] table whose only \"match\" is {route:?}. \
-             Otherwise copy the table that `oncegate policy init - --lookup` prints"
+             Otherwise copy the table that `oncegate policy init - --money ROUTE --lookup URL \
+             --release-after DURATION` prints"
         ));
     };
     if operation.contains_key("reconcile") {
