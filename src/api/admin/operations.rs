@@ -25,6 +25,8 @@ struct OperationSummary {
     name: String,
     /// `enforce` or `shadow`.
     mode: &'static str,
+    /// Whether the policy declares that it moves money.
+    money: bool,
     lease_ms: u64,
     second_approval: bool,
     /// Whether it has a reconciler.
@@ -49,6 +51,7 @@ pub(in crate::api) async fn operations(
     let summary = |name: &str, operation: &OperationSettings| OperationSummary {
         name: name.to_owned(),
         mode: if operation.mode == Mode::Shadow { "shadow" } else { "enforce" },
+        money: operation.money,
         lease_ms: operation.lease.get(),
         second_approval: operation.second_approval,
         reconciled: operation.reconcile.is_some(),

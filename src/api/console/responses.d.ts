@@ -359,6 +359,7 @@ type OperationStats = {
 type OperationSummary = {
   lease_ms: number;
   mode: string;
+  money: boolean;
   name: string;
   reconciled: boolean;
   second_approval: boolean;

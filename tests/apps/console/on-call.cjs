@@ -39,6 +39,7 @@ async function keylessPaymentsAreUnprotected(page) {
   await awaitText(page, row, /^3 \(\d+\.\d%\)$/);
   await awaitText(page, row, /% unprotected/);
   assert.doesNotMatch(await row.innerText(), /Enforced/);
+  await see(row, "Money");
   await see(page.getByRole("row", { name: "refunds" }), "Enforced");
   await check(page, "Unprotected");
   await capture(page, "unprotected");
@@ -107,6 +108,31 @@ async function rowsOfAFormerTenantGo(page, address) {
   assert.doesNotMatch(await page.innerText("body"), /pay-2/);
 }
 
+async function unseenTrafficIsNotCalledEnforced(page) {
+  await follow(page, "Operations");
+  await see(page.getByRole("row", { name: "POST /payments" }), "Set to enforce");
+  assert.doesNotMatch(await page.innerText("body"), /Enforced/);
+}
+
+async function refusedFilterLeavesTheNodeLive(page) {
+  await page.evaluate(() => (location.hash = "#/indeterminate?tenant=a"));
+  await see(page.getByRole("alert"), "limited to other tenants");
+  assert.match(await page.getByRole("banner").innerText(), /Live/);
+}
+
+async function unansweredSignInShowsProgressAndFails(page) {
+  await click(page, "Sign out");
+  const held = [];
+  await page.route("**/whoami", (route) => held.push(route));
+  await page.getByLabel("Admin token").fill("tess");
+  await page.keyboard.press("Enter");
+  await see(page, "Signing in to");
+  while (held.length === 0) await page.waitForTimeout(20);
+  for (const route of held) await route.abort("timedout");
+  await see(page.getByRole("alert"), "No response from");
+  assert.ok(await page.getByRole("button", { name: "Sign in" }).isEnabled());
+}
+
 async function frozenNodeIsStale(page) {
   await follow(page, "Overview");
   await see(page, "3/3 nodes");
@@ -146,6 +172,9 @@ run(async (signIn, [address]) => {
 
   const limited = await signIn(address, "tess", "#/search?q=A-2");
   await rowsOfAFormerTenantGo(limited, address);
+  await unseenTrafficIsNotCalledEnforced(limited);
+  await refusedFilterLeavesTheNodeLive(limited);
+  await unansweredSignInShowsProgressAndFails(limited);
   await limited.close();
 
   await frozenNodeIsStale(page);

@@ -50,10 +50,14 @@ const pagesOf = (admin) => PAGES.filter((it) => !admin.tenants || !CLUSTER_PAGES
 /** @type {(error: unknown) => boolean} */
 const isRefusal = (error) => api.hasStatus(error, 401) || api.hasStatus(error, 403);
 
+/** @type {(error: unknown) => boolean} Such a response comes from a node that works. */
+const isClientError = (error) =>
+  error instanceof api.ApiError && error.status >= 400 && error.status < 500;
+
 /** @type {PageContext | null} The open page, if signed in. */
 let current = null;
 let queueLength = "";
-/** Whether the latest refresh was in time and has succeeded. It outlasts a change of the page. */
+/** Whether the node has served the latest refresh in time. It outlasts a change of the page. */
 let isLive = true;
 /** @type {string | null} The identity provider, if the policy has one. */
 let issuer = null;
@@ -72,7 +76,7 @@ function signOut(problem = "") {
   showSignIn(problem);
 }
 
-function showSignIn(problem = "") {
+function showSignIn(problem = "", isWaiting = false) {
   [current, queueLength] = [null, ""];
   isLive = true;
   document.querySelector("dialog")?.close();
@@ -80,9 +84,10 @@ function showSignIn(problem = "") {
   /** @param {string} token */
   const onToken = (token) => {
     api.setToken(token);
+    showSignIn("", true);
     signIn();
   };
-  const form = signInForm({ issuer, problem, onToken, onProblem: showSignIn });
+  const form = signInForm({ issuer, problem, isWaiting, onToken, onProblem: showSignIn });
   patch(root, h("main.sign-in", {}, form));
   find(issuer && !find("input:focus") ? "button" : "input")?.focus();
 }
@@ -166,9 +171,10 @@ function openPage(admin) {
     }
     if (loaded.status === "fulfilled") render = loaded.value;
     queueLength = stats.status === "fulfilled" ? lengthOf(stats.value?.indeterminate) : UNKNOWN;
-    const failed = [loaded, identified, stats].find((it) => it.status === "rejected");
-    problem = failed ? message(failed.reason) : "";
-    isLive = !failed;
+    const failures = [loaded, identified, stats].filter((it) => it.status === "rejected");
+    problem = failures.length ? message(failures[0].reason) : "";
+    // A page that was refused from the start has no data that could be stale.
+    isLive = failures.every((it) => !render && isClientError(it.reason));
     timer = setTimeout(refresh, REFRESH_MS);
     redraw();
   }

@@ -46,10 +46,11 @@ export async function returnFromProvider() {
  * @param {object} form
  * @param {string | null} form.issuer
  * @param {string} form.problem
+ * @param {boolean} form.isWaiting Whether the node has yet to answer a submitted token.
  * @param {(token: string) => void} form.onToken
  * @param {(problem: string) => void} form.onProblem
  */
-export function signInForm({ issuer, problem, onToken, onProblem }) {
+export function signInForm({ issuer, problem, isWaiting, onToken, onProblem }) {
   const onclick = () => goToProvider().catch((error) => onProblem(message(error)));
   return h(
     "form.card.stack",
@@ -67,7 +68,10 @@ export function signInForm({ issuer, problem, onToken, onProblem }) {
       "Admin token",
       input("token", "", { type: "password", required: true, autocomplete: "current-password" }),
     ),
-    issuer ? h("button", {}, "Sign in with a token") : h("button.primary", {}, "Sign in"),
+    issuer
+      ? h("button", { disabled: isWaiting }, "Sign in with a token")
+      : h("button.primary", { disabled: isWaiting }, "Sign in"),
+    isWaiting && h("small.muted", { role: "status" }, `Signing in to ${location.host}…`),
     !issuer &&
       h(
         "small.muted",

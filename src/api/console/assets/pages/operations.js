@@ -120,6 +120,7 @@ function busiestFirst(operations, stats) {
 /** @type {(row: Row, query: string) => boolean} */
 function isMatch({ name, operation, stats }, query) {
   const terms = operation ? [routeOf(operation), modeName(operation)] : [];
+  if (operation?.money) terms.push("money");
   if (stats?.unprotected) terms.push("unprotected");
   const text = [title(name), ...terms, ...Object.keys(stats?.errors ?? {})].join(" ").toLowerCase();
   return query.split(" ").every((word) => text.includes(word.toLowerCase()));
@@ -151,6 +152,7 @@ function tableRow({ name, operation, stats }) {
     "div.row",
     {},
     operation && modeBadge(operation, stats),
+    operation?.money && badge("neutral", "Money"),
     operation?.terms.header.required && badge("neutral", "Key required"),
     hasWarning && badge("warn", "Check timeouts"),
     stats && errorCodes(stats),
@@ -167,7 +169,9 @@ const modeName = ({ mode }) => (mode === "shadow" ? "Shadow mode" : "Enforced");
 /** @type {(operation: OperationSummary, stats: OperationStats | null) => Element} */
 function modeBadge(operation, stats) {
   if (operation.mode === "shadow") return badge("accent", modeName(operation));
-  if (!stats?.unprotected) return badge("good", modeName(operation));
+  // Without traffic, nothing shows that the clients send keys.
+  if (!stats || requestCount(stats) === 0) return badge("neutral", "Set to enforce");
+  if (!stats.unprotected) return badge("good", modeName(operation));
   return badge("warn", `${share(stats.unprotected, stats)} unprotected`);
 }
 
@@ -179,6 +183,7 @@ function operationCard(operation, stats) {
   const { name, mode, terms } = operation;
   const { header, scope, retention_ms, mismatch } = terms;
   const badges = [
+    operation.money && badge("neutral", "Money"),
     operation.reconciled && badge("neutral", "Reconciler"),
     operation.second_approval && badge("neutral", "Second approval"),
     modeBadge(operation, stats),
