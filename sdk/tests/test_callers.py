@@ -286,6 +286,8 @@ def test_only_an_account_request_may_end_at_the_sign_in_page(pay: Pay, api: Api)
     payments = ["/signup/pay", "/checkout/sessions", "/password-manager/buy", "/pay?from=/signup"]
     payments += ["/events/7/register", "/courses/c_1/signup", "/plans/users", "/auth/capture"]
     payments += ["/catalog-in/buy", "/sign-invoice", "/invoices/7/signoff", "/blog-outreach/pay"]
+    payments += ["/plans/social-login/subscribe", "/checkout/login-and-pay", "/users/login42/pay"]
+    payments += ["/exchange/password-manager/buy", "/equipment/7/sign-out/pay"]
     api.replies = [(303, [("location", "/login")], "")] * len(accounts + payments)
     assert [path for path in accounts + payments if pay(path) == PAGE] == accounts
 

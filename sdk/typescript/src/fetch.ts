@@ -57,8 +57,9 @@ const LOST: Verdict = { kind: "unknown", isRetryable: true };
 const STREAM = /^(text\/event-stream|application\/(x-ndjson|jsonl))/i;
 // Python's _sign_in.py has the same patterns.
 const SIGN_IN_PATH = /\/((wp-)?(log|sign)[-_]?(in|on)|sso|sessions?\/new)(\.\w+)?\/?$/i;
-const SIGN_IN_WORD = /([/_-]|external|\/do)(log[-_]?(in|on)|sign[-_]?in)([^a-z]|$)/i;
-const SIGN_OUT_WORD = /[/_-](log[-_]?(out|off)|sign[-_]?out)([^a-z]|$)/i;
+const SIGN_IN_WORD =
+  /(\/|_|external|\/do)(log[-_]?(in|on)|sign[-_]?in)(_check|\.\w+|\/[^/]+)?\/?$/i;
+const SIGN_OUT_WORD = /[/_](log[-_]?(out|off)|sign[-_]?out)([-_/]all|\.\w+|\/saml2\/slo)?\/?$/i;
 const OAUTH_PATH = /\/(oauth2?((\/\w+)?\/v[\d.]+)?\/(authorize|start)|openid-connect\/auth)\/?$/i;
 /** Where Auth0, Spring Security and CAS begin a sign-in. It may be silent, and end at a receipt. */
 const PROVIDER_PATH = /(^\/authorize|\/oauth2\/authorization\/[^/]+|\/cas\/login)\/?$/i;
@@ -66,15 +67,16 @@ const PROVIDER_PATH = /(^\/authorize|\/oauth2\/authorization\/[^/]+|\/cas\/login
 const ACCOUNT_PATHS = [
   SIGN_IN_PATH,
   OAUTH_PATH,
-  /\/(sign[-_]?(off|up)|register|registrations?|passwords?)(\.\w+)?\/?$/i,
+  /\/(sign[-_]?(off|up)|register|registration|passwords?)(\.\w+)?\/?$/i,
   /\/(sign[-_]?up|register)\/(complete|confirm|email)\/?$/i,
-  /\/(auth\/(callback\/[^/]+|auth0|\w+_oauth2?)|users\/auth\/\w+|j_security_check)\/?$/i,
+  /\/(auth\/(auth0|\w+_oauth2?)|users\/auth\/\w+|j_security_check)\/?$/i,
+  /^(\/api)?\/auth\/callback\/[^/]+\/?$/i,
   /\/oauth2\/authorization\/[^/]+\/?$/i,
   /\/(auth\/(reset|verify)|(verify|confirm)[-_]?email)\/?$/i,
   /^(\/users|(\/api)?(\/v\d+)?\/sessions?)\/?$/i,
 ];
 const ID_SEGMENT = /\/(?!v[\d.]+\/|o?auth\d\/|b2[bc]\/)[^/\d]*\d[^/]*\//i;
-const RESET_PATH = /(set|forgot|change)[-_/]?password|passwords?[-_/]?reset/i;
+const RESET_PATH = /(set|forgot|\/change)[-_/]?password|passwords?[-_/]?reset/i;
 /** The gateway refuses this path, so no handler runs for it. */
 const RESERVED_PATH = "/.oncegate";
 const REDIRECTS = [301, 302, 303, 307, 308];

@@ -6,8 +6,8 @@ from itertools import pairwise
 import httpx
 
 _SIGN_IN_PATH = r"/((wp-)?(log|sign)[-_]?(in|on)|sso|sessions?/new)(\.\w+)?/?$"
-_SIGN_IN_WORD = r"([/_-]|external|/do)(log[-_]?(in|on)|sign[-_]?in)([^a-z]|$)"
-_SIGN_OUT_WORD = r"[/_-](log[-_]?(out|off)|sign[-_]?out)([^a-z]|$)"
+_SIGN_IN_WORD = r"(/|_|external|/do)(log[-_]?(in|on)|sign[-_]?in)(_check|\.\w+|/[^/]+)?/?$"
+_SIGN_OUT_WORD = r"[/_](log[-_]?(out|off)|sign[-_]?out)([-_/]all|\.\w+|/saml2/slo)?/?$"
 _OAUTH_PATH = r"/(oauth2?((/\w+)?/v[\d.]+)?/(authorize|start)|openid-connect/auth)/?$"
 # Where Auth0, Spring Security and CAS begin a sign-in. It may be silent, and end at a receipt.
 _PROVIDER_PATH = r"(^/authorize|/oauth2/authorization/[^/]+|/cas/login)/?$"
@@ -15,15 +15,16 @@ _PROVIDER_PATH = r"(^/authorize|/oauth2/authorization/[^/]+|/cas/login)/?$"
 _ACCOUNT_PATHS = (
     _SIGN_IN_PATH,
     _OAUTH_PATH,
-    r"/(sign[-_]?(off|up)|register|registrations?|passwords?)(\.\w+)?/?$",
+    r"/(sign[-_]?(off|up)|register|registration|passwords?)(\.\w+)?/?$",
     r"/(sign[-_]?up|register)/(complete|confirm|email)/?$",
-    r"/(auth/(callback/[^/]+|auth0|\w+_oauth2?)|users/auth/\w+|j_security_check)/?$",
+    r"/(auth/(auth0|\w+_oauth2?)|users/auth/\w+|j_security_check)/?$",
+    r"^(/api)?/auth/callback/[^/]+/?$",
     r"/oauth2/authorization/[^/]+/?$",
     r"/(auth/(reset|verify)|(verify|confirm)[-_]?email)/?$",
     r"^(/users|(/api)?(/v\d+)?/sessions?)/?$",
 )
 _ID_SEGMENT = r"/(?!v[\d.]+/|o?auth\d/|b2[bc]/)[^/\d]*\d[^/]*/"
-_RESET_PATH = r"(set|forgot|change)[-_/]?password|passwords?[-_/]?reset"
+_RESET_PATH = r"(set|forgot|/change)[-_/]?password|passwords?[-_/]?reset"
 
 
 def looks_like_sign_in(chain: list[httpx.Request]) -> bool:
