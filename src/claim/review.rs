@@ -6,7 +6,8 @@
 //! 2. A [router's answer](misrouted) to another spelling of the path is no replay.
 //! 3. Nor is an import without its request, for a caller who must match that request.
 //! 4. A request that differs from its record's may still be a retry. [`compare`] says so.
-//! 5. One with [another sender](other_sender) is told to retry, or runs, if its key allows that.
+//! 5. A request with [another credential or context](other_sender) gets 409 while the outcome is
+//!    pending, and may run after a release.
 
 use std::sync::Arc;
 use std::time::Instant;

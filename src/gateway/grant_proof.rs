@@ -16,7 +16,7 @@ use ring::digest::{Context, SHA256};
 use sha2::{Digest, Sha256};
 
 use crate::problem::Problem;
-pub(crate) use crate::request::naming::GRANT;
+use crate::request::naming::GRANT;
 use crate::store::Store;
 
 /// The proof that a request is sent under the grant with this token.

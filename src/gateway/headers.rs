@@ -16,7 +16,6 @@ use protocol::Fence;
 use protocol::derived::{derived_key, scoped_key};
 use protocol::journal::is_marker;
 
-use super::grant_proof::GRANT;
 use crate::auth::tenant::Tenants;
 use crate::claim::replay::{EXPIRES, REPLAYED, STALE};
 use crate::config::{AuthSettings, Policy};
@@ -25,6 +24,7 @@ use crate::problem::PROBLEM;
 use crate::protocols::effect::OUTCOME;
 use crate::protocols::effect::journal::JOURNAL;
 pub(crate) use crate::request::naming::ForwardedKey;
+use crate::request::naming::GRANT;
 
 /// The grant's fencing token. An upstream that tracks the highest can reject stale attempts.
 pub(crate) const FENCE: HeaderName = HeaderName::from_static("idempotency-fence");

@@ -57,6 +57,7 @@ const LOST: Verdict = { kind: "unknown", isRetryable: true };
 const STREAM = /^(text\/event-stream|application\/(x-ndjson|jsonl))/i;
 // Python's _sign_in.py has the same patterns.
 const SIGN_IN_PATH = /\/((wp-)?(log|sign)[-_]?(in|on)|sso|sessions?\/new)(\.\w+)?\/?$/i;
+// These two also match the steps of a flow, such as /signin/github, and apply even after an ID.
 const SIGN_IN_WORD =
   /(\/|_|external|\/do)(log[-_]?(in|on)|sign[-_]?in)(_check|\.\w+|\/[^/]+)?\/?$/i;
 const SIGN_OUT_WORD = /[/_](log[-_]?(out|off)|sign[-_]?out)([-_/]all|\.\w+|\/saml2\/slo)?\/?$/i;

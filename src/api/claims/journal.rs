@@ -10,9 +10,9 @@ use protocol::journal::{
 use protocol::{Record, RecordName, StoredResponse};
 use serde::{Deserialize, Serialize};
 
-use crate::gateway::grant_proof::GRANT;
 use crate::problem::{Code, Problem};
 use crate::protocols::effect::journal::JOURNAL;
+use crate::request::naming::GRANT;
 use crate::store::Store;
 
 /// The media type under which the clients store a worker's final error, with status 200.

@@ -11,6 +11,7 @@ use crate::gateway::grant_proof;
 use crate::gateway::headers::{self, Attempt, ForwardedKey, ProtectionHeaders};
 use crate::net::header_case::HeaderCase;
 use crate::protocols::effect::journal::JOURNAL;
+use crate::request::naming::GRANT;
 
 /// A protected request to send upstream.
 #[derive(Clone)]
@@ -36,7 +37,7 @@ impl UpstreamRequest {
     /// The headers, apart from those of [`headers::protect`], and their spelling.
     pub(crate) fn headers(&self) -> (HeaderMap, HeaderCase) {
         let (mut headers, case) = (self.forwarded)();
-        headers.insert(grant_proof::GRANT, grant_proof::of(&self.token));
+        headers.insert(GRANT, grant_proof::of(&self.token));
         if let Some(journal) = &self.journal {
             headers.insert(JOURNAL, journal.clone());
         }

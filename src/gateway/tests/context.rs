@@ -124,7 +124,8 @@ async fn retry_is_read_under_the_table_of_its_record() {
         (trackers.clone(), trackers, REPLAYED, REPLAYED),
     ] {
         // The retry may also reach a gateway that has not heard of the new version yet.
-        let (old, new) = (FIRST_TABLE, FIRST_TABLE + 1);
+        let old = FIRST_TABLE;
+        let new = FIRST_TABLE + 1;
         for (written, read) in [(old, old), (old, new), (new, old), (new, new)] {
             let (served, _api) = start(&passthrough("rotating")).await;
             served.backend.set_feature_version(written);

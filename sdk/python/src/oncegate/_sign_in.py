@@ -6,6 +6,7 @@ from itertools import pairwise
 import httpx
 
 _SIGN_IN_PATH = r"/((wp-)?(log|sign)[-_]?(in|on)|sso|sessions?/new)(\.\w+)?/?$"
+# These also match the steps of a flow, such as /signin/github, and apply even after an ID.
 _SIGN_IN_WORD = r"(/|_|external|/do)(log[-_]?(in|on)|sign[-_]?in)(_check|\.\w+|/[^/]+)?/?$"
 _SIGN_OUT_WORD = r"[/_](log[-_]?(out|off)|sign[-_]?out)([-_/]all|\.\w+|/saml2/slo)?/?$"
 _OAUTH_PATH = r"/(oauth2?((/\w+)?/v[\d.]+)?/(authorize|start)|openid-connect/auth)/?$"
