@@ -13,6 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from reference_statuses import ROUTES, statuses
+
 ROOT = Path(__file__).resolve().parents[3]
 
 # /metrics shows a metric only once it has a value, so read the catalogs that the server embeds.
@@ -166,6 +168,9 @@ def read_sources(binary: Path) -> dict[str, Source]:
         "policy": settings(binary, "policy"),
         "commands": Source(["Command", "Purpose"], list(commands(binary))),
         "errors": Source(["`code`", "Status", "Retryable", "Executed", "Meaning"], by_status),
+        "statuses": Source(
+            ["Status", *ROUTES], [Row(name, name, cells) for name, cells in statuses(binary)]
+        ),
         "metrics": Source(["Metric", "Type", "Labels", "Meaning"], list(metrics())),
         "routes": Source(["Endpoint", "Purpose"], list(routes(openapi))),
     }
