@@ -3,16 +3,17 @@
 #
 # usage: bench/run.sh CASE [OPTION...]           (bench/rig/README.md lists the cases; each has its own --help)
 #        bench/run.sh [OPTION...] [SUITE...]     (default: peers responses disk shards nodes cores proxy floor overload counters)
-#   --runs N          interleaved runs [3]
-#   --seconds S       measured time per case [3]
-#   --warm-up S       unmeasured time before each case [0.5]
+#        bench/run.sh [OPTION...] requests       (whole requests; this suite runs alone)
+#   --runs N          interleaved runs [3; requests: 9]
+#   --seconds S       measured time per case [3; requests: 0.8]
+#   --warm-up S       unmeasured time before each case [0.5; requests: 0.2]
 #   --servers A,B     replaces each suite's servers, such as oncegate+threads=2,baseline,nats
 #   --cases A,B       replaces each server's WORKLOAD:CLIENTS cases, such as claim:64,cycle:64
 #   --baseline FILE   another oncegate binary, added to every suite but shards, nodes and cores
 #   --batch-size N    claims per batch, at most 256 [32]
 #   --replay-keys N   completed keys for the replay workload; cold has four times as many [10000]
 #   --responses FILE  a JSON array or object of responses, which the responses suite imitates [generated ones]
-#   --port N          first of 22 free loopback ports [17400]
+#   --port N          first of 22 free loopback ports, or of 22 for each server of requests [17400]
 #   --out DIR         output directory; existing results are extended [.oncegate/bench/TIME]
 # Environment: ONCEGATE_BIN (skips the build), NATS_SERVER, POSTGRES_BIN (a directory),
 # ONCEGATE_TOOLS (see install.sh), TMPDIR (holds the servers' data).
@@ -32,13 +33,15 @@ fail() {
     exit 1
 }
 
-runs=3 seconds=3 warm_up=0.5 batch_size=32 replay_keys=10000 port=17400
+runs='' seconds='' warm_up='' batch_size=32 replay_keys=10000 port=17400
 servers='' cases='' baseline='' responses='' suites=() out=$root/.oncegate/bench/$(date +%Y%m%d-%H%M%S)
 integer='[1-9][0-9]*'
-one_case="(claim|cycle|replay|cold|contend|batch|passthrough|protected|overload):$integer"
+workloads='claim|cycle|replay|cold|contend|batch|passthrough|protected|overload'
+one_case="($workloads|payment|retry|keyless|large):$integer"
 while (($#)); do
     case $1 in
     peers | responses | disk | shards | nodes | cores | proxy | floor | overload | counters) suites+=("$1") && shift && continue ;;
+    requests) suites+=("$1") && shift && continue ;;
     -h | --help) exec sed -n '2,/^set/s/^# \?//p' "$0" ;;
     --runs | --batch-size | --replay-keys | --port) pattern=$integer ;;
     --seconds | --warm-up) pattern='[0-9]*\.?[0-9]+' ;;
@@ -52,6 +55,11 @@ while (($#)); do
     printf -v "${option//-/_}" %s "$2"
     shift 2
 done
+if [[ ${suites[*]} == *requests* ]]; then
+    ((${#suites[@]} == 1)) || fail "the requests suite runs alone"
+    : "${runs:=9}" "${seconds:=0.8}" "${warm_up:=0.2}"
+fi
+: "${runs:=3}" "${seconds:=3}" "${warm_up:=0.5}"
 [[ $seconds == *[1-9]* ]] || fail "--seconds must be greater than 0"
 ((batch_size <= 256)) || fail "--batch-size must be at most 256"
 ((port <= 65514)) || fail "--port must be at most 65514"
@@ -64,6 +72,8 @@ fi
 source "$here/servers/process.sh"
 # shellcheck source=bench/servers/peers.sh
 source "$here/servers/peers.sh"
+# shellcheck source=bench/servers/alternate.sh
+source "$here/servers/alternate.sh"
 
 suite_servers() { # SUITE
     [[ -z $servers ]] || { echo "${servers//,/ }" && return; }
@@ -77,6 +87,10 @@ suite_servers() { # SUITE
     proxy) echo oncegate+gateway ${baseline:+baseline+gateway} nginx hyper-proxy hyper upstream ;;
     floor) echo {nginx,hyper-proxy}+cores=1 oncegate+gateway+nodes=1+cores=1 ${baseline:+baseline+gateway+nodes=1+cores=1} ;;
     overload) echo oncegate+gateway+cores=1 ${baseline:+baseline+gateway+cores=1} ;;
+    requests)
+        echo oncegate+guide{,+nodes=1} ${baseline:+baseline+guide baseline+guide+nodes=1} \
+            proxy-{nats,postgres-standby,etcd}
+        ;;
     counters) echo oncegate ${baseline:+baseline} oncegate+gateway ${baseline:+baseline+gateway} ;;
     esac
 }
@@ -84,6 +98,7 @@ suite_servers() { # SUITE
 default_cases() { # SUITE SERVER
     local single=claim:1,claim:16,claim:64,claim:256,cycle:64,replay:64,contend:64
     case $1/$2 in
+    *+guide*) echo payment:16 ;;
     overload/*) echo overload:256 ;;
     floor/*) echo passthrough:64 ;;
     *+gateway*) echo passthrough:64,protected:64 ;;
@@ -114,7 +129,7 @@ check_oncegate() { # SERVER
     binary=$(binary_of "$1")
     [[ $1 != baseline* || -n $binary ]] || fail "server '$1' needs --baseline FILE"
     on_rig --servers "$1" ${binary:+"--binary=$binary"} || exit
-    [[ $1 != *+gateway* ]] || check_peer upstream
+    [[ $1 != *+gateway* && $1 != *+guide* ]] || check_peer upstream
 
     if [[ -z $binary ]]; then
         echo "oncegate: commit $(git -C "$root" describe --always --dirty)"
@@ -132,8 +147,9 @@ check_server() {
 }
 
 measure() { # SUITE SERVER: prints a result for each case
-    local profiles='' load=("$peerbench" --suite "$1" --server "$2" --cases "${cases:-$(default_cases "$1" "$2")}"
+    local profiles='' load=("$peerbench" load --suite "$1" --server "$2"
         --seconds "$seconds" --warm-up "$warm_up" --batch-size "$batch_size" --replay-keys "$replay_keys")
+    [[ $1 == requests ]] || load+=(--cases "${cases:-$(default_cases "$1" "$2")}")
     [[ $1 != responses ]] || load+=("--responses=$out/responses.jsonl")
     [[ $1 != counters ]] || profiles=$out/profiles/$2
 
@@ -144,7 +160,8 @@ measure() { # SUITE SERVER: prints a result for each case
         local name=${2%+cores=1}
         begin_server
         [[ $name == "$2" ]] || reserve_core
-        "start_${name//-/_}"
+        name=${name//-/_}
+        if [[ $name == proxy_* ]]; then start_proxies_on "${name#proxy_}"; else "start_$name"; fi
         local IFS=,
         "${on_other_cores[@]}" "${load[@]}" --driver "$driver" --endpoints "${endpoints[*]}" --pids "${node_pids[*]}" \
             ${records:+"--records=$records"}
@@ -177,15 +194,19 @@ $(date -u +%F): ${suites[*]}; $runs runs of $seconds s after $warm_up s of warm-
 $(nproc) cores, $(lscpu | sed -n 's/^Model name: *//p'), $(uname -sr), data on $(df --output=fstype "${TMPDIR:-/tmp}" | tail -n 1)
 $versions
 END
-for ((run = 0; run < runs; run++)); do
-    for suite in "${suites[@]}"; do
-        read -ra order <<<"$(suite_servers "$suite")"
-        for turn in "${!order[@]}"; do
-            server=${order[(turn + run) % ${#order[@]}]}
-            echo "[$SECONDS s] run $((run + 1))/$runs, $suite: $server" >&2
-            measure "$suite" "$server" >>"$out/results.jsonl"
+if [[ ${suites[*]} == requests ]]; then
+    alternate requests >>"$out/results.jsonl"
+else
+    for ((run = 0; run < runs; run++)); do
+        for suite in "${suites[@]}"; do
+            read -ra order <<<"$(suite_servers "$suite")"
+            for turn in "${!order[@]}"; do
+                server=${order[(turn + run) % ${#order[@]}]}
+                echo "[$SECONDS s] run $((run + 1))/$runs, $suite: $server" >&2
+                measure "$suite" "$server" >>"$out/results.jsonl"
+            done
         done
     done
-done
+fi
 echo "[$SECONDS s] results are in $out" >&2
 python3 "$here/report" "$out"

@@ -8,6 +8,7 @@ class Measurement(NamedTuple):
     parts: tuple[str, ...] = ("",)  # Further arguments, for one run each.
     jobs: int = 1  # How many parts may share the machine.
     is_suite: bool = False  # The peer benchmark, and not a case of the rig.
+    fields: tuple[str, ...] = ()  # Saves only these fields of each row.
 
 
 def each(template: str, names: str) -> tuple[str, ...]:
@@ -28,6 +29,11 @@ SHAPES = "oncegate,oncegate+shards=1,oncegate+shards=16,oncegate+nodes=5,oncegat
 
 # PREVIOUS stands for the last release's binary.
 MEASUREMENTS = {
+    "requests": Measurement(
+        "requests --baseline PREVIOUS",
+        is_suite=True,
+        fields=("server", "workload", "clients", "ops_per_s", "p50_ms", "errors"),
+    ),
     "stores": Measurement(
         f"responses --servers {STORES} --cases cycle:64,cycle:1 --seconds 5", is_suite=True
     ),

@@ -6,6 +6,7 @@ from pathlib import Path
 import case_tables
 import headlines
 import markdown
+import request_tables
 import saved
 import suite_tables
 import summaries
@@ -15,7 +16,7 @@ PAGES = ("README.md", "docs/benchmarks.md")
 PLACE = re.compile(r"(?s)(<!-- figures: (.*?) -->\n).*?(<!-- end of figures -->)")
 
 # A table that is named after a measurement is followed by that measurement's command.
-TABLES = {**suite_tables.TABLES, **case_tables.TABLES, **summaries.TABLES}
+TABLES = {**suite_tables.TABLES, **request_tables.TABLES, **case_tables.TABLES, **summaries.TABLES}
 
 
 def render(name: str) -> str:

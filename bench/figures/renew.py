@@ -36,7 +36,7 @@ def parse_options() -> argparse.Namespace:
     add("--release", type=binary, help="the binary of cargo build --release")
     add("--debug", type=program, help=f"replaces --release for {', '.join(ON_DEBUG)}")
     add("--tuned", type=binary, help="the binary of scripts/optimize.sh, to compare as well")
-    add("--previous", type=binary, help="the last release, from which upgrades start")
+    add("--previous", type=binary, help="the last release, to upgrade from and to compare with")
     add("--check", action="store_true", help="changes nothing, and fails if a table is out of date")
 
     options = parser.parse_intermixed_args()

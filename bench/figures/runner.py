@@ -80,8 +80,10 @@ def _rows(command: str, is_suite: bool, binaries: Binaries) -> list[saved.Row]:
 
 def measure(name: str, binaries: Binaries) -> list[str]:
     """Run the parts that these builds have not measured yet, and return their errors."""
-    command, parts, jobs, is_suite = MEASUREMENTS[name]
+    command, parts, jobs, is_suite, fields = MEASUREMENTS[name]
     builds = {"debug" if binaries.is_debug else "release": _version(binaries.release)}
+    if binaries.previous and "--baseline PREVIOUS" in command:
+        builds["previous"] = _version(binaries.previous)
     if binaries.tuned and name in WITH_TUNED:
         builds["tuned"] = _version(binaries.tuned)
         command = re.sub(r"oncegate([^,]*)", r"oncegate\1,baseline\1", command, count=1)
@@ -105,9 +107,8 @@ def measure(name: str, binaries: Binaries) -> list[str]:
             if error := future.exception():
                 errors.append(str(error))
                 continue
-            run = saved.Run(
-                command=command, builds=builds, machine=_machine(), rows=future.result()
-            )
+            rows = [{key: row[key] for key in fields or row} for row in future.result()]
+            run = saved.Run(command=command, builds=builds, machine=_machine(), rows=rows)
             saved.save(name, pending[future], run)
     finally:
         pool.shutdown(cancel_futures=True)

@@ -7,6 +7,7 @@ from pathlib import Path
 import counters
 import overload
 import plot
+import ratios
 import tables
 import targets
 from results import Results, Row, load
@@ -19,7 +20,7 @@ def write_report(directory: Path, results: Results, others: dict[str, list[Row]]
         "\n".join(f"- {line}" for line in dict.fromkeys(environment)),
         "Values are medians, with the range over the runs in parentheses. Memory is the maximum.",
     ]
-    if results:
+    if any(case.suite != "requests" for case in results):
         parts += ["## Targets", targets.render(results)]
     if svg := plot.render(results):
         (directory / "latency.svg").write_text(svg)
@@ -28,6 +29,8 @@ def write_report(directory: Path, results: Results, others: dict[str, list[Row]]
         suite = {case: runs for case, runs in results.items() if case.suite == name}
         parts.append(f"## {name.capitalize()}")
         parts += [tables.performance(suite), tables.checks(suite), tables.cost(suite)]
+        if name == "requests":
+            parts.append(ratios.render(suite))
     for kind, render in (("overload", overload.render), ("counters", counters.render)):
         if kind in others:
             parts += render(others[kind])

@@ -15,6 +15,7 @@ check_peer() {
     postgres | postgres-standby | postgres-quorum)
         require "$postgres_bin/postgres" postgresql && "$postgres_bin/postgres" --version
         ;;
+    proxy-nats | proxy-etcd | proxy-postgres*) check_peer "${1#proxy-}" && check_peer upstream ;;
     hyper) ;;
     nginx | nginx+cores=1 | hyper-proxy | hyper-proxy+cores=1 | upstream)
         require nginx nginx-light && nginx -v 2>&1
@@ -155,3 +156,22 @@ start_hyper_proxy() {
     launch_upstream
     start_hyper "$upstream_address"
 }
+
+start_proxies_on() { # STORE: three proxies, each with one thread
+    local node body store_endpoints proxies=()
+    "start_$1"
+    store_endpoints=$(IFS=, && echo "${endpoints[*]}")
+    body=$(jq -c . "$here/servers/payment.json")
+    launch_nginx upstream "$upstream_address" 1 "default_type application/json; return 201 '$body';"
+
+    for node in 0 1 2; do
+        proxies+=("$(address $((17 + node)))")
+        launch_node "proxy$node" KILL env TOKIO_WORKER_THREADS=1 "$peerbench" rival \
+            --driver "$driver" --endpoints "$store_endpoints" --node "$node" \
+            --listen "${proxies[node]}" --upstream "$upstream_address"
+        wait_until "proxy $node" is_listening $((port + 17 + node))
+    done
+    driver=payments records='' endpoints=("${proxies[@]}")
+}
+
+is_listening() { [[ -n $(ss -Hltn "sport = :$1") ]]; }

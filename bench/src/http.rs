@@ -32,6 +32,11 @@ impl Connection {
 
     pub async fn send(&mut self, request: Builder, body: Bytes) -> Result<Response<Bytes>> {
         let request = request.header(HOST, self.host.clone()).body(Full::new(body))?;
+        self.exchange(request).await
+    }
+
+    /// Sends a request that already has all its headers.
+    pub async fn exchange(&mut self, request: Request<Full<Bytes>>) -> Result<Response<Bytes>> {
         self.sender.ready().await?;
         let (head, body) = self.sender.send_request(request).await?.into_parts();
         Ok(Response::from_parts(head, body.collect().await?.to_bytes()))

@@ -6,12 +6,39 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result};
-use clap::{Parser, ValueEnum};
+use clap::{Args, Parser, ValueEnum};
 
 use crate::workloads::Workload;
 
-/// Measures a running server and prints one JSON line per case. Started by bench/run.sh.
+/// Started by bench/run.sh.
 #[derive(Parser)]
+pub enum Command {
+    /// Measures a running server and prints one JSON line per case
+    Load(Options),
+    /// Protects requests with another store
+    Rival(RivalOptions),
+}
+
+#[derive(Args)]
+pub struct RivalOptions {
+    /// The store's protocol
+    #[arg(long)]
+    pub driver: Driver,
+    /// HOST:PORT of each of the store's nodes
+    #[arg(long, value_delimiter = ',', required = true)]
+    pub endpoints: Vec<String>,
+    /// The index of the endpoint that receives this proxy's writes
+    #[arg(long)]
+    pub node: usize,
+    /// HOST:PORT of this proxy
+    #[arg(long)]
+    pub listen: String,
+    /// HOST:PORT of the API
+    #[arg(long)]
+    pub upstream: String,
+}
+
+#[derive(Args)]
 pub struct Options {
     /// The client protocol
     #[arg(long)]
@@ -25,8 +52,8 @@ pub struct Options {
     /// HOST:PORT of each oncegate node's /metrics
     #[arg(long, value_delimiter = ',')]
     pub metrics: Vec<String>,
-    /// WORKLOAD:CLIENTS pairs, measured in order
-    #[arg(long, value_delimiter = ',', required = true, value_parser = parse_case)]
+    /// WORKLOAD:CLIENTS pairs, measured in order; the default is one from each line of the input
+    #[arg(long, value_delimiter = ',', value_parser = parse_case)]
     pub cases: Vec<Case>,
     /// Measured seconds per case
     #[arg(long, value_parser = parse_seconds)]
@@ -65,6 +92,7 @@ pub enum Driver {
     Redis,
     Postgres,
     Http,
+    Payments,
 }
 
 #[derive(Clone, Copy)]
@@ -80,7 +108,7 @@ impl fmt::Display for Case {
     }
 }
 
-fn parse_case(text: &str) -> Result<Case> {
+pub fn parse_case(text: &str) -> Result<Case> {
     let (workload, clients) = text.split_once(':').context("expected WORKLOAD:CLIENTS")?;
     Ok(Case {
         workload: Workload::from_str(workload, false)

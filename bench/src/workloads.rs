@@ -2,6 +2,7 @@
 
 pub mod claims;
 pub mod contend;
+pub mod payments;
 pub mod proxy;
 #[cfg(test)]
 mod tests;
@@ -18,4 +19,8 @@ pub enum Workload {
     Passthrough,
     Protected,
     Overload,
+    Payment,
+    Retry,
+    Keyless,
+    Large,
 }
