@@ -19,6 +19,7 @@ from .store import Order, Store
 from .wire import Response
 
 RETRIES = 2
+BACKOFF_SECONDS_MAX = 32
 
 # Beyond this, a run has measured the machine and not the store.
 STALL_SECONDS_MAX = 0.5
@@ -96,7 +97,8 @@ def invites_retry(response: Response) -> bool:
 async def pay(store: Target, payment: Payment, retries: int = RETRIES) -> None:
     for attempt in range(1 + retries):
         if attempt:
-            await asyncio.sleep(max(0.5, 0.25 * 2**attempt * random.uniform(0.5, 1)))
+            backoff = min(2**attempt, 4 * BACKOFF_SECONDS_MAX) / 4
+            await asyncio.sleep(max(0.5, backoff * random.uniform(0.5, 1)))
 
         response = await store.attempt(payment.region, payment.order)
         if 200 <= response.status < 300:

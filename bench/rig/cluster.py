@@ -40,6 +40,7 @@ class Setup:
     standalone_gateways: tuple[int, ...] = ()  # Their numbers, in place of one for each region.
     keeps_node_gateways: bool = False  # Beside the standalone ones.
     limits: Mapping[int, Limits] = field(default_factory=dict)  # By process.
+    shared_limits: Limits | None = None  # Of all first processes together.
 
     is_plain: bool = False  # Without certificates, encryption and the library that slows disks.
     has_client_tls: bool = False  # On the gateways and the APIs, of a cluster that is not plain.
@@ -94,6 +95,8 @@ class Cluster(Store):
 
         for process, limits in self.setup.limits.items():
             self.limit(process, limits)
+        if shared := self.setup.shared_limits:
+            self.cgroups = dict.fromkeys(self.processes, self.new_cgroup(shared))
 
         self.slow_disks(0)
         await self._init()

@@ -1,9 +1,10 @@
-"""Runs the files of docs/gateways with other addresses, and without TLS as their guide says."""
+"""Runs the files of docs/gateways with other addresses, and with TLS if the gateways have it."""
 
 import re
 import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from rig import nginx
 from rig.cluster import CLIENT_TIMEOUT, Cluster, client_headers
@@ -14,6 +15,8 @@ from rig.packages import TOOLS
 from rig.process import Process
 from rig.store import Order
 from rig.wire import Address, Response, send
+
+SHIPPED = ROOT / "docs/gateways"
 
 PORT = 8000
 PROBE = "/.well-known/oncegate/readyz/traffic"
@@ -37,6 +40,9 @@ COMMANDS = {
 }
 KINDS = [kind for kind in COMMANDS if kind != GLOBAL]
 
+# OpenSSL's own defaults choose the same curve as the rig's clients.
+DEFAULT_CURVES = "OPENSSL_CONF=/dev/null"
+
 # nginx would otherwise write to the system's directories.
 NGINX_PATHS = "access_log off;" + "".join(f"{kind}_temp_path buffers;" for kind in nginx.BUFFERS)
 
@@ -57,15 +63,23 @@ class Balancer:
         return (await send(self.address, PROBE)).status == 200
 
 
-def _adapted(text: str, addresses: Mapping[str, str]) -> str:
-    text = re.sub(r"(?m)^.*# TLS\n", "", text).replace("https://", "http://")
+def _adapted(text: str, addresses: Mapping[str, str], has_tls: bool) -> str:
+    if has_tls:
+        text = text.replace("/etc/ssl/oncegate-ca.pem", "../ca.pem")
+    else:
+        text = re.sub(r"(?m)^.*# TLS\n", "", text).replace("https://", "http://")
     text = text.replace(f"listen {PORT};", f"listen 0.0.0.0:{PORT};")
     text = text.replace("/run/nginx.pid", "pid").replace("\nhttp {", f"\nhttp {{ {NGINX_PATHS}")
     return re.sub(r"\d+\.\d+\.\d+\.\d+", lambda found: addresses.get(found[0], found[0]), text)
 
 
 async def start(
-    cluster: Cluster, kind: str, region: str, number: int, backends: Sequence[str]
+    cluster: Cluster,
+    kind: str,
+    region: str,
+    number: int,
+    backends: Sequence[str],
+    files: Path = SHIPPED,
 ) -> Balancer:
     """Start one at the region's address `number`. `backends` replace the hosts in its file."""
     program = next(word for word in COMMANDS[kind] if word not in UNPRIVILEGED)
@@ -77,9 +91,10 @@ async def start(
     addresses = {"0.0.0.0": address.host, **dict(zip(documented, backends, strict=False))}
 
     name = f"{kind}-{region}-{number}"
-    folder = shutil.copytree(ROOT / "docs/gateways", cluster.folder / name)
+    folder = shutil.copytree(files, cluster.folder / name)
     for file in folder.iterdir():
-        file.write_text(_adapted(file.read_text(), addresses))
+        file.write_text(_adapted(file.read_text(), addresses, cluster.setup.has_client_tls))
 
-    process = await cluster.spawn(name, ["env", "-C", name, *COMMANDS[kind]], region=region)
+    command = ["env", "-C", name, DEFAULT_CURVES, *COMMANDS[kind]]
+    process = await cluster.spawn(name, command, region=region)
     return Balancer(region, address, process)

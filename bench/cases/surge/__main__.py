@@ -1,37 +1,54 @@
 """Offers three nodes with TLS twice their capacity, and then less than half of it.
 
-Every attempt has a connection of its own. Clients wait 10 s, and retry four times with exponential
-backoff. Each row measures its own capacity first, so nginx gets twice what nginx can serve.
+Every attempt has a connection of its own. Clients wait 10 s, back off to at most 32 s, and never
+give up. Each row measures its own capacity first, so nginx gets twice what nginx can serve.
 
-  nginx         nginx with TLS, in place of the cluster
-  direct        no load balancer
-  haproxy       the configuration of the deployment guide
-  bare-haproxy  HAProxy with its default health checks, on the gateway's port
+  nginx           nginx with TLS, in place of the cluster
+  direct          no load balancer
+  haproxy         the configuration of the deployment guide
+  bare-haproxy    HAProxy with its default health checks, on the gateway's port
+  regional-NAME   a file of docs/gateways
+  global-haproxy  the global file there, in front of the regional HAProxy
 
 A row has recovered once 95% of each second's new payments succeed within 2 s. The nodes are small,
 because the clients and HAProxy must have the time for several times their handshakes.
+
+`--instead` runs these trials in place of the surge, because a cure for it could fail them:
+
+  crowd           3,000 slow payments at once
+  killed          a node dies under requests without a key, which nothing may resend
+  silent          a node freezes, and no client may fail that begins 6 s later
+  two-silent      two nodes freeze, under requests without a key
 """
 
 import asyncio
 import gc
+import math
 import random
+import sys
 import time
 from argparse import Namespace
 from collections import Counter
+from contextlib import suppress
 from dataclasses import replace
+from itertools import product
+from pathlib import Path
 from typing import NamedTuple
 
 from rig import command, table
 from rig.cgroup import Limits
 from rig.clients import Clients, Load, Payment
 from rig.cluster import Cluster, Setup
-from rig.counts import count, failed_keys
+from rig.counts import count
 from rig.store import Site
 
-from .fronts import FRONTS, Front
+from cases.balancers.programs import SHIPPED
 
-REGION = "A"
-LOAD = Load(rate=0, handler_seconds=(0,), retries=4)
+from .fronts import FRONTS, REGION, TEMPLATE, Files, Front
+from .side_effects import TRIALS
+
+DEFAULT_ROWS = ["nginx", "direct", "haproxy", "bare-haproxy"]
+LOAD = Load(rate=0, handler_seconds=(0,), retries=sys.maxsize)
 SURGE = 2
 CALM = 0.4
 
@@ -42,6 +59,7 @@ WARM_UP_SECONDS = 2
 
 PROMPT_SECONDS = 2
 LATE_SHARE_MAX = 0.05
+LAST_SECONDS = 20
 REPLAYED_SAMPLE = 200
 
 RECOVERY_SECONDS_MAX = 30
@@ -52,6 +70,8 @@ class Result(NamedTuple):
     capacity: float
     goodput: float  # During the surge, as a share of the capacity.
     recovery_seconds: int | None
+    served_at_last: float  # As a share of the new payments. Older ones can raise it above 1.
+    waiting: int
     outages: int
     counts: str
     is_safe: bool
@@ -64,7 +84,7 @@ def served(payments: list[Payment], since: float, until: float) -> float:
 
 
 async def measure_capacity(cluster: Cluster, front: Front) -> float:
-    clients = Clients(cluster, LOAD, front)
+    clients = Clients(cluster, replace(LOAD, retries=0), front)
     since = time.monotonic() + WARM_UP_SECONDS
     until = since + CAPACITY_SECONDS
 
@@ -90,25 +110,31 @@ def recovery_seconds(calm: list[Payment], since: float, seconds: float) -> int |
 
 
 async def measure(options: Namespace, name: str) -> Result:
-    limits = dict.fromkeys((1, 2, 3), Limits(cores=options.cores))
-    setup = Setup(placement=REGION, has_client_tls=True, limits=limits)
+    setup = Setup(placement=REGION, has_client_tls=True, shared_limits=Limits(cores=options.cores))
 
     async with Cluster(options.binary, Site(f"surge-{name}", options.logs), setup) as cluster:
         await cluster.settle(2)
-        front = await FRONTS[name](cluster)
-        capacity = await measure_capacity(cluster, front)
+        front = await FRONTS[name](cluster, Files(options.template, options.gateways))
+        capacity = options.capacity or await measure_capacity(cluster, front)
 
         clients = Clients(cluster, replace(LOAD, rate=SURGE * capacity), front)
         began = time.monotonic()
-        async with clients.arriving():
-            await asyncio.sleep(options.seconds)
-            ended = time.monotonic()
-            clients.load = replace(LOAD, rate=CALM * capacity)
-            await asyncio.sleep(options.after)
+        ended = began + options.seconds
+        closed = ended + options.after
 
+        # The clients that are still waiting would never end.
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(closed + PROMPT_SECONDS), clients.arriving():
+                await asyncio.sleep(options.seconds)
+                clients.load = replace(LOAD, rate=CALM * capacity)
+                await asyncio.sleep(options.after)
+
+        outages = front.outages()
         payments = clients.payments
-        calm = clients.began(ended, ended + options.after)
-        counts = f"{len(failed_keys(payments))} of {len(payments)} failed"
+        calm = clients.began(ended, closed)
+        waiting = sum(math.isinf(it.ended) for it in payments)
+        failed = sum(not it.succeeded for it in payments) - waiting
+        counts = f"{failed} of {len(payments)} failed"
         is_safe = True
         if name != "nginx":
             sample = random.sample(payments, min(REPLAYED_SAMPLE, len(payments)))
@@ -118,20 +144,26 @@ async def measure(options: Namespace, name: str) -> Result:
 
         goodput = served(payments, began, ended) / capacity
         recovery = recovery_seconds(calm, ended, options.after)
-        invalid = clients.why_invalid()
-        return Result(capacity, goodput, recovery, front.outages(), counts, is_safe, invalid)
+        last = min(LAST_SECONDS, options.after)
+        at_last = served(payments, closed - last, closed) / (CALM * capacity)
+        figures = capacity, goodput, recovery, at_last, waiting, outages
+        return Result(*figures, counts, is_safe, clients.why_invalid())
 
 
-def meets_targets(result: Result, reference: Result | None) -> bool:
+def meets_targets(name: str, result: Result, reference: Result | None) -> bool:
     recovery = result.recovery_seconds
     has_recovered = recovery is not None and recovery <= RECOVERY_SECONDS_MAX
     least = max(GOODPUT_MIN, reference.goodput if reference else 0)
-    return has_recovered and result.goodput >= least and not result.outages
+
+    # The shipped files go on serving while every check fails.
+    is_out = name == "bare-haproxy" and result.outages > 0
+    return has_recovered and result.goodput >= least and not is_out
 
 
 async def compare(options: Namespace) -> bool:
-    columns = ("Capacity a second", "Goodput ÷ capacity", "Recovery", "All checks failed")
-    table.heading("Row", *columns, "Payments", "Targets")
+    columns = ("Capacity a second", "Goodput ÷ capacity", "Recovery")
+    at_last = (f"Served ÷ offered in the last {LAST_SECONDS} s", "Clients still waiting")
+    table.heading("Row", *columns, *at_last, "All checks failed", "Payments", "Targets")
 
     has_passed = True
     reference = None
@@ -140,7 +172,7 @@ async def compare(options: Namespace) -> bool:
         if name == "nginx":
             reference = result
 
-        is_met = name == "nginx" or meets_targets(result, reference)
+        is_met = name == "nginx" or meets_targets(name, result, reference)
         verdict = "" if name == "nginx" else "Met" if is_met else "Missed"
         has_passed &= result.is_safe and (options.no_targets or (is_met and not result.invalid))
 
@@ -150,6 +182,8 @@ async def compare(options: Namespace) -> bool:
             f"{result.capacity:.0f}",
             f"{result.goodput:.2f}",
             f"Not in {options.after} s" if seconds is None else f"{seconds} s",
+            f"{result.served_at_last:.2f}",
+            result.waiting,
             result.outages,
             result.counts,
             f"Invalid: {result.invalid}" if result.invalid else verdict,
@@ -157,13 +191,33 @@ async def compare(options: Namespace) -> bool:
     return has_passed
 
 
+async def check_side_effects(options: Namespace) -> bool:
+    table.heading("Row", "Trial", "Outcome", "Target")
+    setup = Setup(placement=REGION, has_client_tls=True)
+
+    has_passed = True
+    for name, trial in product(options.rows, options.instead):
+        site = Site(f"surge-{name}-{trial}", options.logs)
+        async with Cluster(options.binary, site, setup) as cluster:
+            await cluster.settle(2)
+            front = await FRONTS[name](cluster, Files(options.template, options.gateways))
+            outcome, is_met = await TRIALS[trial](cluster, front)
+        table.row(name, trial, outcome, "Met" if is_met else "Missed")
+        has_passed &= is_met
+    return has_passed
+
+
 def parse_options() -> Namespace:
     parser = command.parser("surge", __doc__)
     add = parser.add_argument
-    add("--rows", nargs="+", choices=list(FRONTS), default=list(FRONTS), help="default: all")
-    add("--cores", type=command.between(0.1, 4), default=0.1, help="of each node")
+    add("--rows", nargs="+", choices=list(FRONTS), default=DEFAULT_ROWS, help="default: four")
+    add("--cores", type=command.between(0.1, 4), default=0.25, help="that the nodes share")
+    add("--capacity", type=command.positive, help="payments a second, in place of measuring it")
     add("--seconds", type=command.positive, default=30, help="of the surge")
-    add("--after", type=command.positive, default=45, help="seconds of calm after the surge")
+    add("--after", type=command.positive, default=60, help="seconds of calm after the surge")
+    add("--template", type=Path, default=TEMPLATE, help="replaces the guide's HAProxy file")
+    add("--gateways", type=Path, default=SHIPPED, help="replaces docs/gateways")
+    add("--instead", nargs="+", choices=list(TRIALS), help="trials in place of the surge")
     add("--no-targets", action="store_true", help="fails only for a second or a lost effect")
     return parser.parse_args()
 
@@ -171,4 +225,5 @@ def parse_options() -> Namespace:
 if __name__ == "__main__":
     # A full collection among so many clients would stall them all.
     gc.set_threshold(10_000, 10, 1_000_000)
-    command.run(compare(parse_options()))
+    chosen = parse_options()
+    command.run(check_side_effects(chosen) if chosen.instead else compare(chosen))

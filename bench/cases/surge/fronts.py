@@ -2,8 +2,11 @@
 
 import random
 import re
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
 
 from rig import api, nginx
 from rig.cgroup import Limits
@@ -13,7 +16,12 @@ from rig.process import Process
 from rig.store import Order
 from rig.wire import Address, Response, send, until
 
+from cases.balancers import programs
+
 from .client import post
+
+REGION = "A"
+TEMPLATE = ROOT / "src/cli/cluster/init/haproxy.cfg"
 
 HAPROXY_PORT = 8800
 NGINX_PORT = 8443
@@ -44,6 +52,13 @@ backend oncegate
 """
 
 
+class Files(NamedTuple):
+    """The configurations under test."""
+
+    template: Path  # In the form of `TEMPLATE`.
+    gateways: Path  # In the form of docs/gateways.
+
+
 @dataclass(frozen=True)
 class Front:
     """Each attempt opens a connection to one of the addresses."""
@@ -61,15 +76,15 @@ class Front:
         return len(re.findall(r"backend '?oncegate'? has no server available", log))
 
 
-async def direct(cluster: Cluster) -> Front:
+async def direct(cluster: Cluster, _: Files) -> Front:
     return Front([cluster.address(node, GATEWAY_PORT) for node in cluster.nodes])
 
 
-async def guide_haproxy(cluster: Cluster) -> Front:
-    return await _haproxy(cluster, (ROOT / "src/cli/cluster/init/haproxy.cfg").read_text())
+async def guide_haproxy(cluster: Cluster, files: Files) -> Front:
+    return await _haproxy(cluster, files.template.read_text())
 
 
-async def bare_haproxy(cluster: Cluster) -> Front:
+async def bare_haproxy(cluster: Cluster, _: Files) -> Front:
     return await _haproxy(cluster, BARE_HAPROXY)
 
 
@@ -78,8 +93,7 @@ async def _haproxy(cluster: Cluster, text: str) -> Front:
         text = text.replace(f"$HOST{node}", cluster.address(node, GATEWAY_PORT).host)
     (cluster.folder / "haproxy.cfg").write_text(text.replace("$PWD", str(cluster.folder)))
 
-    # OpenSSL's own defaults choose the same curve as the rig's clients.
-    command = ["env", "OPENSSL_CONF=/dev/null", "haproxy", "-db", "-f", "haproxy.cfg"]
+    command = ["env", programs.DEFAULT_CURVES, "haproxy", "-db", "-f", "haproxy.cfg"]
     process = await cluster.spawn("haproxy", command, port=HAPROXY_PORT)
     address = cluster.loopback(HAPROXY_PORT)
 
@@ -90,7 +104,28 @@ async def _haproxy(cluster: Cluster, text: str) -> Front:
     return Front([address], process)
 
 
-async def nginx_alone(cluster: Cluster) -> Front:
+async def regional(kind: str, cluster: Cluster, files: Files) -> Front:
+    """The third node takes the place of the distant gateway."""
+    hosts = [cluster.address(node, GATEWAY_PORT).host for node in cluster.nodes]
+    return await _shipped(cluster, kind, 20, hosts, files)
+
+
+async def global_haproxy(cluster: Cluster, files: Files) -> Front:
+    """One regional HAProxy stands for every region, so the surge has nowhere else to go."""
+    region = await regional("HAProxy", cluster, files)
+    front = await _shipped(cluster, programs.GLOBAL, 21, [region.addresses[0].host] * 3, files)
+    return Front(front.addresses, region.balancer)
+
+
+async def _shipped(
+    cluster: Cluster, kind: str, number: int, backends: Sequence[str], files: Files
+) -> Front:
+    balancer = await programs.start(cluster, kind, REGION, number, backends, files.gateways)
+    await until(f"{kind} to pass the probe", balancer.passes_probe)
+    return Front([balancer.address], balancer.process)
+
+
+async def nginx_alone(cluster: Cluster, _: Files) -> Front:
     """nginx stands before the API in place of the cluster, with the certificate of a node."""
     address = cluster.address(1, NGINX_PORT)
     http = f"upstream api {{ server {api.HOST}:{api.PORT}; keepalive 256; }}"
@@ -110,9 +145,11 @@ async def nginx_alone(cluster: Cluster) -> Front:
     return Front([address])
 
 
-FRONTS = {
+FRONTS: dict[str, Callable[[Cluster, Files], Awaitable[Front]]] = {
     "nginx": nginx_alone,
     "direct": direct,
     "haproxy": guide_haproxy,
     "bare-haproxy": bare_haproxy,
+    **{f"regional-{kind.lower()}": partial(regional, kind) for kind in programs.KINDS},
+    "global-haproxy": global_haproxy,
 }
