@@ -201,6 +201,9 @@ async def check_side_effects(options: Namespace) -> bool:
         async with Cluster(options.binary, site, setup) as cluster:
             await cluster.settle(2)
             front = await FRONTS[name](cluster, Files(options.template, options.gateways))
+
+            # HAProxy takes a gateway out at once if its very first check fails.
+            await asyncio.sleep(WARM_UP_SECONDS)
             outcome, is_met = await TRIALS[trial](cluster, front)
         table.row(name, trial, outcome, "Met" if is_met else "Missed")
         has_passed &= is_met

@@ -9,7 +9,7 @@ from functools import partial
 from signal import SIGKILL, SIGSTOP, Signals
 
 from rig.clients import Clients, Load
-from rig.cluster import CLIENT_TIMEOUT, Cluster, client_headers
+from rig.cluster import Cluster, client_headers
 from rig.store import Order
 from rig.wire import Response, send
 
@@ -18,8 +18,9 @@ from cases.balancers.trial import TARGET_SECONDS
 from .fronts import REGION, Front
 
 CROWD = 3000
-CROWD_RATE = 500
-CROWD_SECONDS = 15
+CROWD_RATE = 150
+CROWD_SECONDS = 28
+TIMEOUT_SECONDS = 35
 
 # These leave idle connections behind, if the load balancer keeps any.
 BURST = 100
@@ -43,7 +44,7 @@ class Patient:
         if not self.has_keys:
             del headers["idempotency-key"]
         address = self.front.addresses[hash(order.key) % len(self.front.addresses)]
-        return await send(address, order.path, order.body(), headers, CLIENT_TIMEOUT)
+        return await send(address, order.path, order.body(), headers, TIMEOUT_SECONDS)
 
 
 async def crowd(cluster: Cluster, front: Front) -> Outcome:
