@@ -213,7 +213,7 @@ async def check_side_effects(options: Namespace) -> bool:
 def parse_options() -> Namespace:
     parser = command.parser("surge", __doc__)
     add = parser.add_argument
-    add("--rows", nargs="+", choices=list(FRONTS), default=DEFAULT_ROWS, help="default: four")
+    add("--rows", nargs="+", choices=list(FRONTS), default=DEFAULT_ROWS, help="default: first four")
     add("--cores", type=command.between(0.1, 4), default=0.25, help="that the nodes share")
     add("--capacity", type=command.positive, help="payments a second, in place of measuring it")
     add("--seconds", type=command.positive, default=30, help="of the surge")

@@ -5,8 +5,9 @@ The TLS streams of asyncio take 256 KiB each, and too much time for thousands of
 
 import asyncio
 import ssl
+import struct
 from collections.abc import Callable
-from socket import socket
+from socket import SO_LINGER, SOL_SOCKET, socket
 from typing import TypeVar
 
 from rig.cluster import client_headers
@@ -16,6 +17,9 @@ from rig.wire import NO_RESPONSE, Address, Response, request
 T = TypeVar("T")
 
 TIMEOUT_SECONDS = 10
+
+# Closed connections would otherwise use up the ports, and the search for one stalls all clients.
+RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 
 async def post(address: Address, order: Order) -> Response:
@@ -31,7 +35,9 @@ async def post(address: Address, order: Order) -> Response:
 
             # A new socket has room for the whole request.
             client.sendall(request(address, order.path, order.body(), client_headers(order.key)))
-            return await _read_response(client)
+            response = await _read_response(client)
+            client.setsockopt(SOL_SOCKET, SO_LINGER, RESET_ON_CLOSE)
+            return response
     except OSError:
         return NO_RESPONSE
     finally:
