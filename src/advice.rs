@@ -45,7 +45,7 @@ use utoipa::ToSchema;
 
 pub(crate) use self::advisor::{Advisor, declared_length, is_json_rpc};
 pub(crate) use self::catalogue::ignored_key;
-pub(crate) use self::findings::Finding;
+pub(crate) use self::findings::{Finding, stopped_payments};
 pub(crate) use self::jobs::JobCounter;
 pub(crate) use self::symptom::Symptom;
 use crate::config::{OperationSettings, Policy};

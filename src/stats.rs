@@ -6,6 +6,7 @@
 pub(crate) mod certificates;
 pub(crate) mod check_failures;
 pub(crate) mod latency;
+pub(crate) mod outage;
 pub(crate) mod request_log;
 pub(crate) mod resources;
 pub(crate) mod traffic;
@@ -13,11 +14,12 @@ pub(crate) mod traffic;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{LazyLock, Once};
 
-use cluster::Client;
 use cluster::stats::{INTERVAL, Report, Values};
+use cluster::{Client, received_reports};
 use metrics_exporter_prometheus::PrometheusHandle;
 use protocol::Timestamp;
 
+use self::outage::Outage;
 use crate::request::details;
 use crate::telemetry::metrics::{api, gateway, process};
 
@@ -30,6 +32,10 @@ pub(crate) const INDETERMINATE: &str = "indeterminate";
 pub(crate) const UNCOUNTED_SHARDS: &str = "uncounted_shards";
 /// The last minute's unprotected requests of an operation.
 pub(crate) const UNPROTECTED: &str = "unprotected";
+/// Those of the last minute's errors whose requests also count as passed.
+pub(crate) const PASSED_ERRORS: &str = "passed_errors";
+/// When the process started, in milliseconds since the epoch.
+pub(crate) const STARTED: &str = "started";
 pub(crate) const EXECUTION_P99_MS: &str = "execution_p99_ms";
 pub(crate) const HELD_P99_MS: &str = "held_p99_ms";
 pub(crate) const LEASE_MS: &str = "lease_ms";
@@ -47,6 +53,8 @@ pub(crate) const AUTH: &str = "auth:";
 pub(crate) const UPSTREAM: &str = "upstream:";
 /// Followed by a role, a service and a replica, with spaces between. 1 if that is available.
 pub(crate) const AVAILABLE: &str = "available:";
+/// Followed by a service, a space and a replica. When that was last seen to be down, in seconds.
+pub(crate) const SEEN_DOWN: &str = "seen_down:";
 /// Followed by the name that the process's gateway has in records.
 pub(crate) const GATEWAY: &str = "gateway:";
 /// Followed by the region of that gateway.
@@ -70,12 +78,13 @@ const INTERVALS_PER_MINUTE: usize = (60_000 / INTERVAL.get()) as usize;
 ///
 /// `advice` returns the counts that advice on the policy is drawn from.
 pub(crate) fn start(client: &Client, metrics: &PrometheusHandle, advice: fn() -> Values) {
-    static STARTED: Once = Once::new();
-    STARTED.call_once(|| drop(tokio::spawn(report(client.clone(), metrics.clone(), advice))));
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| drop(tokio::spawn(report(client.clone(), metrics.clone(), advice))));
 }
 
 async fn report(client: Client, metrics: PrometheusHandle, advice: fn() -> Values) {
     let name = process_name(&client);
+    let started = client.wall();
     let mut recent = RecentReadings::default();
     let mut reminder = certificates::Reminder::default();
     loop {
@@ -88,7 +97,9 @@ async fn report(client: Client, metrics: PrometheusHandle, advice: fn() -> Value
         let Ok(reading) = reading.await else { return };
         let mut report = Report::new(process_id(), name.clone(), at);
         (report.series, report.operations) = recent.add(reading);
+        outage::report(&mut report.operations);
         let own = report.operations.entry(PROCESS.to_owned()).or_default();
+        own.insert(STARTED.to_owned(), started.as_millis());
         own.extend(advice());
         own.extend(check_failures::to_values());
         resources::update(own);
@@ -96,6 +107,12 @@ async fn report(client: Client, metrics: PrometheusHandle, advice: fn() -> Value
         reminder.remind(&expiring, at);
         own.extend(expiring);
         client.stats().publish(report).await;
+        // A standalone gateway does not see the successes of other processes.
+        if client.status().id.is_some() {
+            let reports = received_reports(&client);
+            outage::learn(reports.values(), at);
+            outage::publish(&Outage::all(reports.values(), at));
+        }
     }
 }
 
@@ -217,6 +234,7 @@ fn traffic_name(line: &Line<'_>) -> Option<String> {
         api::OPERATION_REQUESTS => Some(format!("{OUTCOME}{}", line.label("outcome")?)),
         api::OPERATION_PROBLEMS => Some(format!("{ERROR}{}", line.label("code")?)),
         api::UNPROTECTED_REQUESTS => Some(UNPROTECTED.into()),
+        api::PASSED_PROBLEMS => Some(PASSED_ERRORS.into()),
         process::OVERLOAD => Some(format!("{}{}", resources::REFUSED, line.label("resource")?)),
         gateway::AUTH_CALLS => Some(format!("{AUTH}{}", line.label("result")?)),
         _ => None,
@@ -226,6 +244,7 @@ fn traffic_name(line: &Line<'_>) -> Option<String> {
 fn upstream_name(line: &Line<'_>) -> Option<String> {
     let prefix = match line.name {
         gateway::UPSTREAM_HEALTHY => UPSTREAM.to_owned(),
+        gateway::UPSTREAM_SEEN_DOWN => SEEN_DOWN.to_owned(),
         gateway::UPSTREAM_AVAILABLE => format!("{AVAILABLE}{} ", line.label("role")?),
         _ => return None,
     };

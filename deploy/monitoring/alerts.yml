@@ -60,13 +60,21 @@ groups:
       - alert: OncegateMoneyFailing
         expr: |
           sum by (namespace, job, operation) (increase(oncegate_money_requests_total{result="failed"}[3m]))
-          > sum by (namespace, job, operation) (increase(oncegate_money_requests_total{result="succeeded"}[3m]))
+          > sum by (namespace, job, operation) (increase(oncegate_money_requests_total{result!="failed"}[3m]))
           and sum by (namespace, job, operation) (increase(oncegate_money_requests_total{result="failed"}[15m])) >= 5
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: 'Most requests of {{ or $labels.operation "unlisted routes" }} fail'
           runbook_url: docs/operations/runbook.md#oncegatemoneyfailing
+
+      - alert: OncegateMoneyStopped
+        expr: max by (namespace, job, operation) (oncegate_money_stopped) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'No request of {{ or $labels.operation "unlisted routes" }} succeeds any more'
+          runbook_url: docs/operations/runbook.md#oncegatemoneystopped
 
       # Only operations with `money` have the second metric.
       - alert: OncegateMoneyUnprotected
@@ -86,8 +94,11 @@ groups:
           summary: 'New keys are refused because {{ or $labels.service "the API" }} keeps failing'
           runbook_url: docs/operations/runbook.md#oncegatekeysrefused
 
+      # A gateway without requests or health checks does not notice that the API is back.
       - alert: OncegateUpstreamLost
-        expr: max by (namespace, job, instance, service) (oncegate_gateway_upstream_available{role="ordinary"}) == 0
+        expr: |
+          max by (namespace, job, instance, service) (oncegate_gateway_upstream_available{role="ordinary"}) == 0
+          unless time() - max by (namespace, job, instance, service) (oncegate_gateway_upstream_seen_down_timestamp_seconds) > 300
         for: 1m
         labels: { severity: warning }
         annotations:

@@ -795,6 +795,41 @@ tests:
               summary: eu has lost the API
               runbook_url: docs/operations/runbook.md#oncegateupstreamlost
 
+  - interval: 1m
+    input_series:
+      - series: oncegate_gateway_upstream_available{job="j", instance="idle", replica="a", role="ordinary"}
+        values: 0x20
+      - series: oncegate_gateway_upstream_seen_down_timestamp_seconds{job="j", instance="idle", replica="a"}
+        values: 60x20
+      - series: oncegate_gateway_upstream_available{job="j", instance="busy", replica="a", role="ordinary"}
+        values: 0x20
+      - series: oncegate_gateway_upstream_seen_down_timestamp_seconds{job="j", instance="busy", replica="a"}
+        values: 0+60x20
+    alert_rule_test:
+      - alertname: OncegateUpstreamLost
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: j, instance: busy }
+            exp_annotations:
+              summary: busy has lost the API
+              runbook_url: docs/operations/runbook.md#oncegateupstreamlost
+
+  - interval: 1m
+    input_series:
+      - series: oncegate_money_stopped{job="j", instance="a", operation="pay"}
+        values: 0x4 1x4 0x10
+      - series: oncegate_money_stopped{job="j", instance="b", operation="pay"}
+        values: 0x5 1x3 0x10
+    alert_rule_test:
+      - alertname: OncegateMoneyStopped
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: j, operation: pay }
+            exp_annotations:
+              summary: No request of pay succeeds any more
+              runbook_url: docs/operations/runbook.md#oncegatemoneystopped
+      - { alertname: OncegateMoneyStopped, eval_time: 11m, exp_alerts: [] }
+
   - interval: 15s
     input_series:
       - series: oncegate_gateway_upstream_refused_keys_total{job="j"}
@@ -859,7 +894,9 @@ tests:
       - series: oncegate_money_requests_total{job="j",operation="pay",result="failed"}
         values: 0x10 60+60x30
       - series: oncegate_money_requests_total{job="j",operation="mostly-served",result="succeeded"}
-        values: 0+60x40
+        values: 0+20x40
+      - series: oncegate_money_requests_total{job="j",operation="mostly-served",result="rejected"}
+        values: 0+40x40
       - series: oncegate_money_requests_total{job="j",operation="mostly-served",result="failed"}
         values: 0+30x40
       - series: oncegate_money_requests_total{job="j",operation="quiet",result="succeeded"}

@@ -112,6 +112,11 @@ pub(super) fn idle_money_route<'a>(
     texts::IDLE_MONEY_ROUTE.finding(seen)
 }
 
+/// The finding for a money route whose payments have stopped, as `seen` describes.
+pub(crate) fn stopped_payments(seen: String) -> Finding {
+    texts::STOPPED_PAYMENTS.finding(seen)
+}
+
 fn unmatched_references(counts: &Counts, settings: &OperationSettings) -> Option<String> {
     let names = settings.references.iter().map(|reference| &reference.name);
     let unmatched = names.filter(|name| !counts.found_references.contains(*name));

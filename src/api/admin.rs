@@ -78,6 +78,7 @@ mod shard_sets;
 mod stats;
 mod steer;
 mod step_groups;
+mod stopped_payments;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -134,6 +135,7 @@ pub(crate) mod responses {
     pub(crate) use super::shard_sets::ShardSetView;
     pub(crate) use super::steer::SteerResponse;
     pub(crate) use super::step_groups::StepGroups;
+    pub(crate) use super::stopped_payments::StoppedPaymentsView;
     pub(crate) use super::storage::{NodeStorageView, StorageView, TenantStorageView};
     pub(crate) use crate::api::claims::outcome::StateResponse;
 }

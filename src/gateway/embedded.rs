@@ -393,6 +393,10 @@ impl Finished<'_> {
     ) -> Delivery {
         let (now, operation) = (decided.basis.time, self.route.settings);
         let mut options = response_options(operation, traffic);
+        // Middleware reports a response without its request, so a scope stands for its callers.
+        if operation.money {
+            options.caller = super::upstream::Source::new(self.name.scope(), ()).caller();
+        }
         if decided.outcome != Outcome::Completed {
             options.log_id = Some(store.log_id(&self.name));
         }
@@ -412,7 +416,8 @@ impl Finished<'_> {
         let Some((head, _)) = self.response else { return unknown(UnknownCause::Reset, None) };
         let (reply, effect) = match decided.outcome {
             Outcome::Completed => {
-                options.traffic.count_stored(head.status.as_u16());
+                let status = head.status.as_u16();
+                options.traffic.count_stored(status, status, options.caller);
                 (ClientResponse::Own, Effect::Store)
             }
             Outcome::Released => (ClientResponse::PassThrough, Effect::Release),

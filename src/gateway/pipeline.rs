@@ -44,7 +44,7 @@ use super::store_policy::StorePolicy;
 use super::waiting::{Duplicate, Reply};
 use super::{Gateway, cors, live_stream, loops, passthrough, prefix, request, shadow};
 use crate::admission::{BodyMemory, Holder, InFlight};
-use crate::advice::declared_length;
+use crate::advice::{Advisor, declared_length};
 use crate::auth::tenant::Identity;
 use crate::claim::PreparedClaim;
 use crate::config::{OperationSettings, RouteMatch};
@@ -209,19 +209,24 @@ impl Gateway {
             _ => (body, None),
         };
         let (upstream, caller) = (self.upstream(matched), self.caller(client, None, operation));
+        let is_write = Advisor::counts(&head.method);
         let ignored = pass.tells_ignored(&head.headers, operation);
         let response =
             passthrough::pass(upstream, head, body, &caller, operation.style, ignored, watch).await;
-        unprotected.answer(response.status().as_u16());
+        let status = response.status().as_u16();
+        unprotected.answer(status);
         if let Some(advisor) = exposed {
-            advisor.answered_unprotected(response.status().as_u16());
+            advisor.answered_unprotected(status);
         }
-        let is_own_error = response.extensions().get::<Code>().is_some();
-        if operation.money && !is_own_error {
-            let traffic = self.shared.traffic.of(&operation.name);
-            traffic.money.count_response(response.status().as_u16());
+        if response.extensions().get::<Code>().is_some() {
+            traffic.passed_errors.increment(1);
+            return route.recipient().deliver(response).await;
         }
-        if is_own_error { route.recipient().deliver(response).await } else { response }
+        // Any stranger can send such requests, so they all count as one caller's.
+        if is_write {
+            traffic.money.count_response(status, ());
+        }
+        response
     }
 
     /// Stages 8 to 11. A request that was rejected skips to the last one. `limit` is its body's.
@@ -359,9 +364,12 @@ impl Gateway {
             key,
             body,
         };
+        let upstream = self.upstream_for(matched, head, client, identity);
+        let mut terms = response_options(operation, &self.shared.traffic);
+        terms.caller = upstream.caller();
         Box::new(Job {
             backend,
-            upstream: self.upstream_for(matched, head, client, identity),
+            upstream,
             policy: Arc::clone(&self.shared.policy),
             claim,
             input,
@@ -372,7 +380,7 @@ impl Gateway {
             resumes: matched.settings.resume().map(|_| operation.name.clone()),
             outgoing,
             store_policy,
-            terms: response_options(operation, &self.shared.traffic),
+            terms,
             waiting: ClientPresence::default(),
             reservation: None,
             claimant,
@@ -476,6 +484,7 @@ pub(super) fn response_options(
         style: operation.style,
         redelivery: operation.redelivery,
         log_id: None,
+        caller: 0,
         traffic: Arc::clone(traffic.of(&operation.name)),
     }
 }

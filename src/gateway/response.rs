@@ -22,6 +22,7 @@ use crate::config::{Redelivery, ReplayMode};
 use crate::problem::{Code, Executed, PROBLEM, Problem, Style, read_problem_header};
 use crate::protocols::effect::OUTCOME;
 use crate::request::redirect;
+use crate::stats::outage::Cause;
 use crate::stats::traffic::OperationTraffic;
 
 /// `Retry-After` while an outcome is pending.
@@ -43,6 +44,8 @@ pub(crate) struct ResponseOptions {
     pub(crate) log_id: Option<String>,
     /// Counts the response, even if its client has disconnected.
     pub(crate) traffic: Arc<OperationTraffic>,
+    /// A digest that tells callers apart in those counts.
+    pub(crate) caller: u64,
 }
 
 impl ResponseOptions {
@@ -67,7 +70,12 @@ pub(crate) fn render(
         (ClientResponse::PassThrough, Some(upstream_reply)) => {
             metrics::released();
             terms.traffic.released.increment(1);
-            terms.traffic.money.count_failure();
+            let cause = match upstream_reply.head.status.as_u16() {
+                // An RPC's error has the status 200.
+                ..400 => Cause::Released,
+                status => Cause::Status(status),
+            };
+            terms.traffic.money.count_failure(cause, terms.caller);
             passed_through(*upstream_reply)
         }
         (ClientResponse::Replay(replay), _) => replayed(*replay, terms, wall),
@@ -76,7 +84,13 @@ pub(crate) fn render(
         {
             terms.render_problem(unclear_redirect(upstream_reply.head.status))
         }
-        (refusal, _) => terms.render_problem(problem(refusal, terms)),
+        (refusal, upstream_reply) => {
+            let mut response = terms.render_problem(problem(refusal, terms));
+            if let Some(reply) = upstream_reply.filter(|it| it.head.status.is_server_error()) {
+                response.extensions_mut().insert(Cause::Status(reply.head.status.as_u16()));
+            }
+            response
+        }
     }
 }
 

@@ -3,16 +3,19 @@
 mod money;
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::sync::{Arc, OnceLock};
 
 use axum::response::Response;
 use metrics::{Counter, counter};
 
 use self::money::MoneyResults;
+use super::outage::Cause;
 use crate::config::Policy;
 use crate::problem::{Code, Problem};
 use crate::telemetry::metrics::api::{
-    OPERATION_PROBLEMS, OPERATION_REQUESTS, STORED_ERRORS, UNPROTECTED_KEYS, UNPROTECTED_REQUESTS,
+    OPERATION_PROBLEMS, OPERATION_REQUESTS, PASSED_PROBLEMS, STORED_ERRORS, UNPROTECTED_KEYS,
+    UNPROTECTED_REQUESTS,
 };
 
 /// How many of the policy's operations get a label of their own.
@@ -45,6 +48,7 @@ pub(crate) struct OperationTraffic {
     pub(crate) replayed: Counter,
     pub(crate) released: Counter,
     pub(crate) passed: Counter,
+    pub(crate) passed_errors: Counter,
     pub(crate) misspelled_keys: Counter,
     pub(crate) money: MoneyResults,
     stored_errors: Counter,
@@ -104,7 +108,7 @@ impl Traffic {
     /// Counts `response` if it is one of oncegate's own errors.
     pub(crate) fn count_if_failed(&self, operation: &str, response: &Response) {
         if let Some(code) = response.extensions().get::<Code>() {
-            self.of(operation).count_error(*code);
+            self.of(operation).count_error(*code, response.extensions().get().copied());
         }
     }
 }
@@ -125,6 +129,7 @@ impl OperationTraffic {
             replayed: requests("replayed"),
             released: requests("released"),
             passed: requests("passed"),
+            passed_errors: counter!(PASSED_PROBLEMS, "operation" => label.to_owned()),
             misspelled_keys: keys("misspelled"),
             money: MoneyResults::new(label, has_money),
             stored_errors: counter!(STORED_ERRORS, "operation" => label.to_owned()),
@@ -151,9 +156,9 @@ impl OperationTraffic {
         Unprotected(is_exposed.then_some(&self.unprotected))
     }
 
-    /// Counts a response that is stored.
-    pub(crate) fn count_stored(&self, status: u16) {
-        self.money.count_response(status);
+    /// Counts a response that is stored with this `status`. That of an RPC `counts_as` another.
+    pub(crate) fn count_stored(&self, status: u16, counts_as: u16, caller: impl Hash) {
+        self.money.count_response(counts_as, caller);
         if status >= 500 {
             self.stored_errors.increment(1);
         }
@@ -161,15 +166,17 @@ impl OperationTraffic {
 
     /// Counts `problem` and returns it.
     pub(crate) fn failed(&self, problem: Problem) -> Problem {
-        self.count_error(problem.code());
+        self.count_error(problem.code(), None);
         problem
     }
 
-    fn count_error(&self, code: Code) {
+    fn count_error(&self, code: Code, cause: Option<Cause>) {
         self.errors(code).increment(1);
-        // A duplicate says nothing about how the request that it waits for ends.
-        if code != Code::KeyInProgress {
-            self.money.count_failure();
+        match cause.or(Cause::of(code)) {
+            Some(cause) => self.money.count_failure(cause, ()),
+            // A duplicate says nothing about how the request that it waits for ends.
+            None if code == Code::KeyInProgress => {}
+            None => self.money.count_isolated_failure(),
         }
     }
 

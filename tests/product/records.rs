@@ -11,6 +11,7 @@ pub(crate) mod keys;
 pub(crate) mod natural_keys;
 mod on_call;
 pub(crate) mod order_search;
+mod outages;
 mod pairs;
 pub(crate) mod quota;
 pub(crate) mod reconciler;

@@ -112,3 +112,11 @@ pub(super) const UNMATCHED_REFERENCE: Text = Text {
         [\"/FIELD\"] in the route's [[operation]], or \"form:FIELD\" for a form.",
     manual: "docs/guides/advice.md#money-routes",
 };
+
+pub(super) const STOPPED_PAYMENTS: Text = Text {
+    code: "payments-stopped",
+    cost: "These clients cannot pay, and a stored error is replayed after your API has recovered.",
+    remedy: "Does your API's log show a cause, such as a database that is down? If so, repair \
+        that, and let the clients that got a stored error pay with a new key.",
+    manual: "docs/operations/runbook.md#oncegatemoneystopped",
+};

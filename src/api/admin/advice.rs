@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::stats::is_current;
+use super::stopped_payments::StoppedPaymentsView;
 use crate::advice::counts::Counts;
 use crate::advice::ledger::{Advice, Ledger, RouteReport};
-use crate::advice::{Entry, Finding};
+use crate::advice::{Entry, Finding, stopped_payments};
 use crate::api::claims::outcome::rendered;
 use crate::api::record_view::time;
 use crate::api::{Api, extract};
@@ -116,6 +117,15 @@ impl AdviceList {
         let idle_money_routes = idle.collect();
         Self { advice, routes: Some(routes), idle_money_routes, uncounted_processes: 0 }
     }
+
+    /// Moves a route whose payments have stopped to the top, with that finding first.
+    fn mark(&mut self, stopped: &StoppedPaymentsView) {
+        let Some(routes) = &mut self.routes else { return };
+        let Some(index) = routes.iter().position(|it| it.route == stopped.route) else { return };
+        routes[..=index].rotate_right(1);
+        routes[0].needs_attention = true;
+        routes[0].findings.insert(0, stopped_payments(stopped.summary()));
+    }
 }
 
 impl AdviceView {
@@ -188,6 +198,7 @@ pub(in crate::api) async fn advice(
     }
 
     let mut list = AdviceList { uncounted_processes, ..AdviceList::new(&ledger, &api.policy) };
+    StoppedPaymentsView::all(&api).await.iter().for_each(|stopped| list.mark(stopped));
     if let Some(operation) = &query.operation {
         let wanted = Site::of_operation(&api.policy.of_record(operation)).to_string();
         list.advice.retain(|advice| advice.route == wanted);

@@ -23,6 +23,7 @@ use super::lost_upstreams::LostUpstreamView;
 use super::network::NetworkView;
 use super::resources::ResourceView;
 use super::shard_sets::ShardSetView;
+use super::stopped_payments::StoppedPaymentsView;
 use super::storage::StorageView;
 use super::{Call, quarantine};
 use crate::api::Api;
@@ -69,6 +70,9 @@ pub(crate) struct ClusterView<'a> {
     /// The services that a gateway has lost. A standalone gateway lists only its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) lost_upstreams: Vec<LostUpstreamView>,
+    /// The operations with `money` whose requests no longer succeed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) stopped_payments: Vec<StoppedPaymentsView>,
     /// The certificates that expire within 30 days. A standalone gateway lists only its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) expiring_certificates: Vec<CertificateView>,
@@ -198,7 +202,8 @@ pub(in crate::api) async fn status(
         Some(it) => Some(quarantine::QuarantineView::load(&api, it).await),
         None => None,
     };
-    let backup = BackupView::load(&api.backend).await;
+    let (backup, stopped_payments) =
+        tokio::join!(BackupView::load(&api.backend), StoppedPaymentsView::all(&api));
     let status = without_former_leaders(&api.backend);
     let time = api.backend.cluster_time();
     let zones = api.backend.zones();
@@ -218,6 +223,7 @@ pub(in crate::api) async fn status(
         healing,
         hold,
         backup,
+        stopped_payments,
         storage: api.backend.client().map(StorageView::of),
         former_namings,
         quarantine,
@@ -374,6 +380,7 @@ fn view<'a>(
         quarantine: None,
         resources: Vec::new(),
         lost_upstreams: Vec::new(),
+        stopped_payments: Vec::new(),
         expiring_certificates: Vec::new(),
     }
 }

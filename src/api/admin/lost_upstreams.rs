@@ -4,12 +4,17 @@ use std::collections::BTreeMap;
 
 use cluster::Client;
 use cluster::stats::Values;
+use protocol::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::api::record_view::time;
 use crate::stats::resources::by_process;
-use crate::stats::{AVAILABLE, REGION, check_failures};
+use crate::stats::{AVAILABLE, REGION, SEEN_DOWN, check_failures};
 use crate::telemetry::metrics::gateway::BACKUP_ROLE;
+
+/// After this long without a request or a check, a replica that was down may be up again.
+const CONFIRMED_FOR: Millis = Millis::from_secs(20);
 
 /// A service of one gateway, whose ordinary replicas all fail their checks or refuse connections.
 #[derive(Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -23,6 +28,11 @@ pub(crate) struct LostUpstreamView {
     /// The answer with which an ordinary replica fails its health check, if it gives one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) failed_check: Option<FailedCheckView>,
+    /// When a request or a check last showed this. `null` if the gateway's release does not say.
+    pub(crate) last_seen_at: Option<String>,
+    /// Whether nothing has tried the service for a while, so that it may work again.
+    #[serde(default)]
+    pub(crate) outdated: bool,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -37,24 +47,30 @@ pub(crate) struct FailedCheckView {
 struct Availability {
     ordinary: bool,
     backup: bool,
+    ordinary_seen_down: Option<Timestamp>,
 }
 
 impl LostUpstreamView {
     pub(super) fn all(client: &Client) -> Vec<Self> {
-        by_process(client).iter().flat_map(|(process, values)| Self::of(process, values)).collect()
+        let (processes, now) = (by_process(client), client.wall());
+        processes.iter().flat_map(|(process, values)| Self::of(process, values, now)).collect()
     }
 
-    fn of(process: &str, values: &Values) -> Vec<Self> {
+    fn of(process: &str, values: &Values, now: Timestamp) -> Vec<Self> {
         let mut services = BTreeMap::<&str, Availability>::new();
         for (name, value) in values {
             let Some(name) = name.strip_prefix(AVAILABLE) else { continue };
-            let mut words = name.split(' ');
-            let (Some(role), Some(service)) = (words.next(), words.next()) else { continue };
+            let Some((role, replica)) = name.split_once(' ') else { continue };
+            let Some((service, _)) = replica.split_once(' ') else { continue };
 
             let service = services.entry(service).or_default();
-            let kind =
-                if role == BACKUP_ROLE { &mut service.backup } else { &mut service.ordinary };
-            *kind |= *value > 0;
+            if role == BACKUP_ROLE {
+                service.backup |= *value > 0;
+            } else {
+                service.ordinary |= *value > 0;
+                service.ordinary_seen_down =
+                    service.ordinary_seen_down.max(seen_down(values, replica));
+            }
         }
 
         let region = values.keys().find_map(|name| name.strip_prefix(REGION));
@@ -67,7 +83,19 @@ impl LostUpstreamView {
             failed_check: check_failures::of_service(values, service).map(|failure| {
                 FailedCheckView { path: failure.path.to_owned(), status: failure.status }
             }),
+            last_seen_at: available.ordinary_seen_down.map(time),
+            outdated: is_outdated(available.ordinary_seen_down, now),
         })
         .collect()
     }
+}
+
+/// When a process last saw a replica down, which is named by its service, a space and its address.
+pub(super) fn seen_down(values: &Values, replica: &str) -> Option<Timestamp> {
+    let seconds = values.get(&format!("{SEEN_DOWN}{replica}"))?;
+    Some(Timestamp::from_millis(seconds.saturating_mul(1000)))
+}
+
+pub(super) fn is_outdated(seen_down: Option<Timestamp>, now: Timestamp) -> bool {
+    seen_down.is_some_and(|at| now.since(at) > CONFIRMED_FOR)
 }

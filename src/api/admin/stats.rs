@@ -10,14 +10,19 @@ use protocol::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use super::lost_upstreams::{is_outdated, seen_down};
 use crate::api::claims::outcome::rendered;
 use crate::api::record_view::time;
 use crate::api::{Api, extract};
 use crate::config::Role;
 use crate::problem::Problem;
 use crate::stats as names;
+use crate::stats::outage::Outage;
 
 const WINDOW_DEFAULT_S: u64 = 900;
+
+/// The period of the counts by operation.
+const MINUTE: Millis = Millis::from_secs(60);
 
 /// How long a sample is withheld while its reports arrive.
 const REPORT_DELAY: Millis = Millis::from_secs(1);
@@ -43,6 +48,9 @@ struct Stats {
     nodes: BTreeMap<String, NodeStats>,
     /// By operation name. Unlisted routes have the empty name.
     operations: BTreeMap<String, OperationStats>,
+    /// Whether no process has started or stopped within the last minute. Otherwise the counts of
+    /// `operations` may lack requests, or include older ones.
+    operations_complete: bool,
     /// The replicas of the API.
     upstreams: Vec<UpstreamStats>,
     /// The last minute's calls to the auth endpoint, by result.
@@ -57,6 +65,8 @@ struct UpstreamStats {
     replica: String,
     healthy: u64,
     unhealthy: u64,
+    /// Those that saw it unhealthy, and have not tried it for a while.
+    untried: u64,
 }
 
 /// The current queue of indeterminate records.
@@ -113,6 +123,10 @@ struct OperationStats {
     unprotected: u64,
     /// The last minute's errors, by problem code.
     errors: BTreeMap<String, u64>,
+    /// Those among them whose requests also count as `passed`.
+    passed_errors: u64,
+    /// Whether the cluster status lists it among the `stopped_payments`.
+    stopped: bool,
     /// Shadow mode results by verdict, since each process started.
     shadow: BTreeMap<String, u64>,
     /// The highest p99 execution time of any gateway.
@@ -157,7 +171,7 @@ pub(in crate::api) async fn stats(
     current.iter().for_each(|values| add(&mut auth_endpoint, values, names::AUTH));
 
     Ok(rendered(&Stats {
-        upstreams: upstreams(&current),
+        upstreams: upstreams(&current, now),
         auth_endpoint,
         now: time(now),
         interval_ms: INTERVAL.get(),
@@ -170,11 +184,23 @@ pub(in crate::api) async fn stats(
         processes: processes.collect(),
         nodes: reports.iter().filter(|it| is_current(it, now)).flat_map(|it| nodes(it)).collect(),
         operations: operations(&reports, now),
+        operations_complete: covers_minute(&reports, now),
     }))
 }
 
 pub(super) fn is_current(report: &Report, now: Timestamp) -> bool {
     now.since(report.at) <= INTERVAL.times(3)
+}
+
+/// Whether every process that ran in the last minute has counted all of it.
+fn covers_minute(reports: &[&Report], now: Timestamp) -> bool {
+    let is_young = |report: &Report| {
+        let started = report.operations.get(names::PROCESS).and_then(|it| it.get(names::STARTED));
+        started.is_some_and(|started| now.since(Timestamp::from_millis(*started)) < MINUTE)
+    };
+    let mut recent = reports.iter().filter(|report| now.since(report.at) < MINUTE);
+    reports.iter().any(|report| report.process == names::process_id())
+        && recent.all(|report| is_current(report, now) && !is_young(report))
 }
 
 fn version(report: &Report) -> Option<String> {
@@ -194,19 +220,23 @@ fn nodes(report: &Report) -> Vec<(String, NodeStats)> {
     with_prefix(values, names::STORE_SIZE).into_iter().map(node).collect()
 }
 
-fn upstreams(processes: &[&Values]) -> Vec<UpstreamStats> {
+fn upstreams(processes: &[&Values], now: Timestamp) -> Vec<UpstreamStats> {
     let mut all = BTreeMap::<String, UpstreamStats>::new();
-    for (name, health) in processes.iter().flat_map(|it| with_prefix(it, names::UPSTREAM)) {
-        let Some((service, replica)) = name.split_once(' ') else { continue };
-        let seen = all.entry(name.clone()).or_insert_with(|| UpstreamStats {
-            service: service.to_owned(),
-            replica: replica.to_owned(),
-            ..UpstreamStats::default()
-        });
-        if health > 0 {
-            seen.healthy += 1;
-        } else {
-            seen.unhealthy += 1;
+    for values in processes {
+        for (name, health) in with_prefix(values, names::UPSTREAM) {
+            let Some((service, replica)) = name.split_once(' ') else { continue };
+            let seen = all.entry(name.clone()).or_insert_with(|| UpstreamStats {
+                service: service.to_owned(),
+                replica: replica.to_owned(),
+                ..UpstreamStats::default()
+            });
+            if health > 0 {
+                seen.healthy += 1;
+            } else if is_outdated(seen_down(values, &name), now) {
+                seen.untried += 1;
+            } else {
+                seen.unhealthy += 1;
+            }
         }
     }
     all.into_values().collect()
@@ -234,16 +264,21 @@ fn operations(reports: &[&Report], now: Timestamp) -> BTreeMap<String, Operation
         for (operation, values) in &report.operations {
             let sum = all.entry(operation.clone()).or_default();
             add(&mut sum.shadow, values, names::SHADOW);
-            if is_current(report, now) {
+            // The requests of a process that has stopped were made all the same.
+            if now.since(report.at) < MINUTE {
                 add(&mut sum.requests, values, names::OUTCOME);
                 add(&mut sum.errors, values, names::ERROR);
                 sum.unprotected += values.get(names::UNPROTECTED).copied().unwrap_or(0);
+                sum.passed_errors += values.get(names::PASSED_ERRORS).copied().unwrap_or(0);
             }
             let gauge = |name| values.get(name).copied().filter(|_| is_current(report, now));
             sum.execution_p99_ms = sum.execution_p99_ms.max(gauge(names::EXECUTION_P99_MS));
             sum.held_p99_ms = sum.held_p99_ms.max(gauge(names::HELD_P99_MS));
             sum.lease_ms = sum.lease_ms.into_iter().chain(gauge(names::LEASE_MS)).min();
         }
+    }
+    for outage in Outage::all(reports.iter().copied(), now) {
+        all.entry(outage.operation).or_default().stopped = true;
     }
     all
 }
@@ -295,8 +330,28 @@ mod tests {
             replica: "api:3000".into(),
             healthy: 2,
             unhealthy: 1,
+            untried: 1,
         };
-        assert_eq!(upstreams(&[&seen(1), &seen(0), &seen(1)]), [expected]);
+        let mut idle = seen(0);
+        idle.insert("seen_down:billing api:3000".into(), 1);
+        let now = Timestamp::from_millis(30_000);
+        assert_eq!(upstreams(&[&seen(1), &seen(0), &seen(1), &idle], now), [expected]);
+    }
+
+    #[test]
+    fn counts_are_incomplete_for_a_minute_after_a_start_or_a_stop() {
+        let at = |seconds: u64| Timestamp::from_millis(seconds * 1000);
+        let report = |process, started: u64, last| {
+            let mut report = Report::new(process, String::new(), at(last));
+            let values = [(names::STARTED.to_owned(), at(started).as_millis())];
+            report.operations.insert(names::PROCESS.to_owned(), values.into());
+            report
+        };
+        let own = report(names::process_id(), 0, 200);
+        assert!(covers_minute(&[&own, &report(1, 0, 130), &report(2, 135, 200)], at(200)));
+        assert!(!covers_minute(&[&own, &report(1, 0, 170)], at(200)));
+        assert!(!covers_minute(&[&own, &report(2, 175, 200)], at(200)));
+        assert!(!covers_minute(&[], at(200)));
     }
 
     #[test]

@@ -29,6 +29,7 @@ use crate::problem::{Code, Problem};
 use crate::recovery::journal::{ResumingOperation, reported, wire};
 use crate::request::naming::{self, Located};
 use crate::schemes::ClusterPolicy;
+use crate::stats::outage;
 use crate::store::Store;
 
 /// `POST /v1/claims/renew`: extends the lease.
@@ -87,12 +88,12 @@ pub(super) async fn commit(api: &Api, call: Call) -> Result<StateResponse<'stati
         leave_unknown(api, &call, target, grant, progress, None).await?;
         return Err(journal::not_stored());
     }
-    let status = response.status;
+    let (status, caller) = (response.status, target.name.scope());
     let command = Command::Complete { name: target.name, grant, response };
     let decided = submit(api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Completed => {
-            api.traffic.of(&target.matched.settings.name).count_stored(status);
+            api.traffic.of(&target.matched.settings.name).count_stored(status, status, caller);
             JobCounter::of(&target.matched).completed(status);
             api.lease_stats.completed(&grant.token);
             Ok(StateResponse { state: "completed" })
@@ -170,7 +171,7 @@ pub(super) async fn release(api: Arc<Api>, call: Call) -> Result<Response, Probl
     let decided = submit(&api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Released => {
-            api.traffic.of(&target.matched.settings.name).money.count_failure();
+            api.traffic.of(&target.matched.settings.name).money.count_isolated_failure();
             Ok(outcome::state("released"))
         }
         _ => Err(refused(&api, target.matched.settings, &decided)),
@@ -223,7 +224,8 @@ async fn leave_unknown(
     let decided = submit(api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
         Outcome::Unknown { takeover } => {
-            api.traffic.of(&target.matched.settings.name).money.count_failure();
+            let traffic = api.traffic.of(&target.matched.settings.name);
+            traffic.money.count_failure(outage::Cause::Unknown, ());
             Ok(StateResponse { state: if *takeover { "claimable" } else { "indeterminate" } })
         }
         _ => Err(refused(api, target.matched.settings, &decided)),

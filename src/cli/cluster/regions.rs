@@ -38,7 +38,9 @@ fn upstream_line(lost: &LostUpstreamView) -> String {
 
     // An API reports its own trouble with a server error. Any other status is the check's fault.
     let is_misdirected = check.is_some_and(|check| check.status < 500);
-    if lost.uses_backup {
+    if let Some(at) = lost.last_seen_at.as_ref().filter(|_| lost.outdated) {
+        format!("{gateway} last failed to reach {service} at {at}, and has not tried since")
+    } else if lost.uses_backup {
         format!("BACKUP IN USE: {gateway} has lost {service}, and uses upstream_backup{detail}")
     } else if is_misdirected {
         format!(
@@ -46,6 +48,8 @@ fn upstream_line(lost: &LostUpstreamView) -> String {
              unreliable{detail}"
         )
     } else {
-        format!("API UNREACHABLE: {gateway} has no working replica of {service}{detail}")
+        let seen = lost.last_seen_at.as_ref().map(|at| format!(" (last seen at {at})"));
+        let seen = seen.unwrap_or_default();
+        format!("API UNREACHABLE: {gateway} has no working replica of {service}{detail}{seen}")
     }
 }

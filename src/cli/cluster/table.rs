@@ -7,13 +7,14 @@ use cluster::EphemeralStorage;
 
 use crate::api::responses::{
     BackupView, CertificateView, ClusterView, FeatureVersionView, NodeView, QuarantineView,
-    ShardView,
+    ShardView, StoppedPaymentsView,
 };
 use crate::telemetry::text::printable;
 
 /// Formats the status as a table.
 pub(super) fn table(status: &ClusterView<'_>) -> String {
-    let mut lines = match status.node {
+    let mut lines = String::from_iter(status.stopped_payments.iter().map(stopped_notice));
+    lines += &match status.node {
         None => "reported by a gateway\n".to_owned(),
         Some(node) => format!("reported by node {node}\n"),
     };
@@ -38,6 +39,11 @@ pub(super) fn table(status: &ClusterView<'_>) -> String {
         .extend(status.quarantine.iter().filter(|it| it.ended_at.is_none()).map(quarantine_notice));
     lines.extend(status.feature_version.as_ref().map(feature_version));
     lines
+}
+
+fn stopped_notice(stopped: &StoppedPaymentsView) -> String {
+    let line = format!("PAYMENTS HAVE STOPPED: {} has had {}", stopped.route, stopped.summary());
+    printable(&line).into_owned() + "\n"
 }
 
 fn fault_notices(node: &NodeView<'_>) -> String {

@@ -161,6 +161,10 @@ pub(super) const MAY_NOT_BE_UNIQUE: &str = "The API has accepted one order under
     although unique = true declares that it pays an order at most once. The handler itself must \
     refuse a second payment. Check that a --count of the charges does not move again.";
 
+pub(super) const PARTLY_REPEATED: &str = "A count has moved again when one order came under a \
+    second key, although unique = true declares that the API pays an order at most once. If it \
+    counts payments, make the handler refuse the second one. If it counts attempts, leave it out.";
+
 /// `own_status` is that of the refusal, if the policy could release a key on it.
 pub(super) fn kept_refusal(own_status: Option<u16>) -> String {
     let advice = "The API's answer to a bad credential does not release the key, so a client whose \

@@ -47,7 +47,7 @@ impl Session<'_> {
         } else {
             // Such a count may be one of attempts.
             let line = Line::new(Verdict::Unchecked).detail("only some counts moved again");
-            line.moved(&moved).warn(advice::MAY_NOT_BE_UNIQUE)
+            line.moved(&moved).warn(advice::PARTLY_REPEATED).failing_if_strict()
         };
         let line = self.confirm(line).await?;
         self.report.add("one order under two keys", line);

@@ -156,7 +156,7 @@ impl Driver {
         let status = policy.status(reply);
         let mut disposition = policy.disposition(reply);
         if let Disposition::Store(stored) = &mut disposition {
-            self.job.terms.traffic.count_stored(stored.status);
+            self.job.terms.traffic.count_stored(stored.status, status, self.job.terms.caller);
             // The response to a background attempt reaches its caller only as a replay.
             if policy.is_unverified && !claim.is_background() {
                 error_pages::fit(stored, store, &claim.name);

@@ -13,6 +13,7 @@ fn terms() -> ResponseOptions {
         style: Style::DEFAULT,
         redelivery: Redelivery::default(),
         log_id: None,
+        caller: 0,
         traffic: OperationTraffic::new("", false),
     }
 }

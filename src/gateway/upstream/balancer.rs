@@ -110,6 +110,11 @@ impl Upstream {
         Self { source, protection, ..self }
     }
 
+    /// The digest of the caller in this handle's source.
+    pub(crate) fn caller(&self) -> u64 {
+        self.source.caller()
+    }
+
     /// Makes this handle connect early enough for its request to be sent under this lease.
     pub(crate) fn within_lease(self, lease: Millis) -> Self {
         Self { accept_wait: self.accept_wait.min(send_window(lease).to_std() / 2), ..self }

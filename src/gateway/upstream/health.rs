@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cluster::{Clock, SystemClock};
 use tokio::time::Instant;
 
 use super::checks::CheckRun;
@@ -11,6 +12,7 @@ use super::source::{Protection, Source};
 use super::streak::{Failure, Limits, Streaks};
 use crate::telemetry::metrics::gateway::{
     BACKUP_ROLE, ORDINARY_ROLE, UPSTREAM_AVAILABLE, UPSTREAM_EJECTIONS, UPSTREAM_HEALTHY,
+    UPSTREAM_SEEN_DOWN,
 };
 
 /// How long a failed replica is avoided at first.
@@ -117,6 +119,7 @@ impl Health {
         health.publish(true);
         health.publish_availability(true);
         metrics::counter!(UPSTREAM_EJECTIONS, &health.labels()).increment(0);
+        metrics::gauge!(UPSTREAM_SEEN_DOWN, &health.labels()).increment(0);
         health
     }
 
@@ -267,6 +270,10 @@ impl Health {
         change(&mut state);
         if state.is_available() != was_available {
             self.publish_availability(!was_available);
+        }
+        if !state.is_healthy() || !state.is_available() {
+            let now = SystemClock.wall().as_millis() as f64 / 1000.0;
+            metrics::gauge!(UPSTREAM_SEEN_DOWN, &self.labels()).set(now);
         }
 
         let Self { service, replica, .. } = self;

@@ -43,6 +43,11 @@ impl Source {
         Self { caller: HASHER.hash_one((self.identity, caller)), ..self }
     }
 
+    /// Compares only within this process.
+    pub(crate) fn caller(self) -> u64 {
+        self.caller
+    }
+
     /// Narrows an operation that stands for many routes, as the unlisted ones or a catch-all do.
     pub(crate) fn at(self, path: &str) -> Self {
         let mut shape = HASHER.build_hasher();

@@ -14,6 +14,12 @@ pub(crate) const OPERATION_REQUESTS: &str = "oncegate_operation_requests_total";
 /// Requests of operations with `money`, by `operation` and `result`.
 pub(crate) const MONEY_REQUESTS: &str = "oncegate_money_requests_total";
 
+/// 1 while no process has had a success for an `operation` with `money` that keeps failing.
+pub(crate) const MONEY_STOPPED: &str = "oncegate_money_stopped";
+
+/// The errors of requests that also count as passed, by `operation`.
+pub(crate) const PASSED_PROBLEMS: &str = "oncegate_passed_problems_total";
+
 /// Writes that ran without a record although their route is not exempt, by `operation`.
 pub(crate) const UNPROTECTED_REQUESTS: &str = "oncegate_unprotected_requests_total";
 

@@ -50,6 +50,9 @@ pub(crate) const UPSTREAM_AVAILABLE: &str = "oncegate_gateway_upstream_available
 pub(crate) const ORDINARY_ROLE: &str = "ordinary";
 pub(crate) const BACKUP_ROLE: &str = "backup";
 
+/// When a `replica` of a `service` was last seen to be unhealthy or unavailable.
+pub(crate) const UPSTREAM_SEEN_DOWN: &str = "oncegate_gateway_upstream_seen_down_timestamp_seconds";
+
 /// Ejections of a `replica` of a `service` whose requests kept failing.
 pub(crate) const UPSTREAM_EJECTIONS: &str = "oncegate_gateway_upstream_ejections_total";
 

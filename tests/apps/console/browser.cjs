@@ -121,3 +121,12 @@ exports.capture = async (page, name) => {
   if (process.env.SCREENSHOTS)
     await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png` });
 };
+
+/** Spares the wait for the next refresh. */
+exports.refresh = (page) => page.evaluate(() => dispatchEvent(new Event("visibilitychange")));
+
+/** Refreshes the page until it has `text`, which depends on statistics or on a new policy. */
+exports.awaitText = async (page, scope, text) => {
+  const appeared = exports.see(scope, text).then(() => true);
+  while (!(await Promise.race([appeared, page.waitForTimeout(2000)]))) await exports.refresh(page);
+};

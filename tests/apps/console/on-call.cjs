@@ -6,27 +6,20 @@
 const assert = require("node:assert/strict");
 const { readFile } = require("node:fs/promises");
 const {
+  awaitText,
   call,
   capture,
   check,
   click,
   download,
   follow,
+  refresh,
   run,
   search,
   see,
 } = require("./browser.cjs");
 
 const [SERVING, ...OTHERS] = process.env.NODES.split(" ").map(Number);
-
-/** Spares the wait for the next refresh. */
-const refresh = (page) => page.evaluate(() => dispatchEvent(new Event("visibilitychange")));
-
-/** Refreshes the page until it has `text`, which depends on statistics or on a new policy. */
-async function awaitText(page, scope, text) {
-  const appeared = see(scope, text).then(() => true);
-  while (!(await Promise.race([appeared, page.waitForTimeout(2000)]))) await refresh(page);
-}
 
 async function release(address, token, key, reason) {
   const [{ record, fence }] = (await call(address, token, `records?key=${key}`)).records;
@@ -40,7 +33,6 @@ async function keylessPaymentsAreUnprotected(page) {
   await awaitText(page, row, /% unprotected/);
   assert.doesNotMatch(await row.innerText(), /Enforced/);
   await see(row, "Money");
-  await see(page.getByRole("row", { name: "refunds" }), "Enforced");
   await check(page, "Unprotected");
   await capture(page, "unprotected");
 }

@@ -102,6 +102,8 @@ fn lookup_asks_for_the_references_and_the_parameters_of_its_route() {
 
     let in_shop = lookup(&["--money=POST /{shop}/pay", "--reference=/id", "--lookup=http://a/"]);
     assert_eq!(in_shop["url"], "http://a/?id={/id}&shop={path:shop}&nocache={random}");
+    let namesakes = lookup(&["--money=POST /{id}/pay", "--reference=/id", "--lookup=http://a/"]);
+    assert_eq!(namesakes["url"], "http://a/?id={/id}&id_2={path:id}&nocache={random}");
 
     for (url, expected) in [
         ("http://a/paid?v=1", "http://a/paid?v=1&id={path:id}&nocache={random}"),

@@ -1,6 +1,6 @@
 // The last minute's traffic of each operation.
 
-import { card, cells, code, table } from "./components.js";
+import { card, cells, code, notice, table } from "./components.js";
 import { h } from "./dom.js";
 import { integer, percent, sum } from "./format.js";
 
@@ -17,7 +17,16 @@ export const COUNT_COLUMNS = [
 const total = (counts) => sum(Object.values(counts));
 
 /** @param {OperationStats} stats */
-export const requestCount = ({ requests = {}, errors = {} }) => total(requests) + total(errors);
+export const requestCount = ({ requests = {}, errors = {}, passed_errors: both = 0 }) =>
+  total(requests) + Math.max(0, total(errors) - both);
+
+/** @param {Stats} stats */
+export const incompleteNotice = ({ operations_complete: isComplete }) =>
+  !isComplete &&
+  notice(
+    "neutral",
+    "A process has started or stopped within the last minute, so these figures may be incomplete.",
+  );
 
 /** @type {(stats: OperationStats) => Child[]} The values of `COUNT_COLUMNS`. */
 export function counts(stats) {
@@ -49,8 +58,8 @@ export const errorCodes = ({ errors = {} }) =>
     .map(([problem, times]) => h("span", {}, code(problem), h("span.muted", {}, integer(times))));
 
 /** @type {(stats: Stats, limit: number) => Element} */
-export function trafficCard({ operations }, limit) {
-  const active = Object.entries(operations)
+export function trafficCard(all, limit) {
+  const active = Object.entries(all.operations)
     .filter(([, stats]) => requestCount(stats) > 0)
     .sort(([, a], [, b]) => requestCount(b) - requestCount(a));
   const rows = active.slice(0, limit).map(([name, stats]) => {
@@ -65,6 +74,7 @@ export function trafficCard({ operations }, limit) {
       h("small", {}, "Requests in the last minute"),
       active.length > limit && h("a", { href: "#/operations" }, `All ${active.length}`),
     ],
+    incompleteNotice(all),
     rows.length
       ? h("div.traffic", {}, table("Traffic by operation", columns, rows))
       : h("p.muted", {}, "No requests."),

@@ -1,6 +1,6 @@
 // The health of the API's replicas and of its auth endpoint, as the gateways see them.
 
-import { badge, card, cells, notice, table } from "./components.js";
+import { ago, badge, card, cells, notice, table } from "./components.js";
 import { h } from "./dom.js";
 import { integer, plural, sum } from "./format.js";
 
@@ -18,12 +18,25 @@ export function authEndpointNotice({ auth_endpoint: { failed = 0 } = {} }) {
   );
 }
 
+/** @param {StoppedPaymentsView} stopped */
+export const stoppedPaymentsNotice = ({ route, since, last_failure_at: last, reasons }) =>
+  notice(
+    "bad",
+    h("strong", {}, `Payments have stopped on ${route}. `),
+    ["None has succeeded since the first failure, ", ago(since), ". "],
+    ["The latest was ", ago(last), `. Why: ${reasons.join("; ")}.`],
+  );
+
 /** @param {LostUpstreamView} lost */
 export function lostUpstreamNotice(lost) {
   const { process, region, service, failed_check: check } = lost;
   const gateway = region ? `${process} in ${region}` : process;
   const name = service ? `Service ${service}` : "The API";
   const answer = check && ` The health check gets ${check.status} for ${check.path}.`;
+  const seen = lost.last_seen_at && [" Last seen ", ago(lost.last_seen_at), "."];
+  if (lost.outdated) {
+    return notice("neutral", `${name} was unreachable when ${gateway} last tried it.`, seen);
+  }
   if (lost.uses_backup) {
     const title = h("strong", {}, `${name} is served by its backup. `);
     return notice("warn", title, `No ordinary replica works for ${gateway}.`, answer);
@@ -33,14 +46,18 @@ export function lostUpstreamNotice(lost) {
     return notice("bad", title, `Failover is unreliable for ${gateway}.`, answer);
   }
   const title = h("strong", {}, `${name} is unreachable. `);
-  return notice("bad", title, `No replica works for ${gateway}.`, answer);
+  return notice("bad", title, `No replica works for ${gateway}.`, answer, seen);
 }
 
-/** @param {UpstreamStats} upstream */
-function replicaRow({ service, replica, healthy, unhealthy }) {
-  const [tone, label] = healthy ? ["warn", "Degraded"] : ["bad", "Unhealthy"];
-  const state = unhealthy ? badge(tone, label) : badge("good", "Healthy");
-  const detail = `${healthy} of ${plural(healthy + unhealthy, "gateway")} can use it`;
+/** @type {(upstream: UpstreamStats, havePaymentsStopped: boolean) => Element} */
+function replicaRow({ service, replica, healthy, unhealthy, untried }, havePaymentsStopped) {
+  let state = badge("good", "Healthy");
+  if (unhealthy) state = healthy ? badge("warn", "Degraded") : badge("bad", "Unhealthy");
+  else if (!healthy) state = badge("neutral", "Unknown");
+  else if (havePaymentsStopped) state = badge("neutral", "Reachable");
+
+  let detail = `${healthy} of ${plural(healthy + unhealthy + untried, "gateway")} can use it`;
+  if (untried) detail += `, and ${untried} had no request since it failed`;
   return h("tr", {}, cells([service ? `${service}: ${replica}` : replica, state, detail]));
 }
 
@@ -56,9 +73,10 @@ function authEndpointRow(calls) {
   return [h("tr", {}, cells(["Auth endpoint", state, `${results.join(", ")} in the last minute`]))];
 }
 
-/** @param {Stats} stats */
-export function upstreamsCard({ upstreams = [], auth_endpoint: calls = {} }) {
-  const rows = [...upstreams.map(replicaRow), ...authEndpointRow(calls)];
+/** @type {(stats: Stats, cluster: Cluster) => Child} */
+export function upstreamsCard({ upstreams = [], auth_endpoint: calls = {} }, cluster) {
+  const replicas = upstreams.map((it) => replicaRow(it, Boolean(cluster.stopped_payments)));
+  const rows = [...replicas, ...authEndpointRow(calls)];
   if (rows.length === 0) return null;
   return card(
     "Your API",

@@ -23,7 +23,7 @@ release_after = DURATION
 # How long your provider is sure to show a charge. After a restore, it must exceed the backup's age.
 max_age = "30d"
 # If no two orders have the same number, even those of different users, and your handler refuses a
-# second payment of an order, remove the # below. oncegate does not enforce that. A charge then
+# second payment of an order, declare that here. oncegate does not enforce it. A charge then
 # completes the blocked key. Otherwise it may be another request's, and waits for an operator.
 # unique = true
 "#;
@@ -77,7 +77,16 @@ fn with_fields(url: &str, route: &str, references: &[String]) -> String {
     let parameters = route.iter().flat_map(Route::segment_parameters);
     let parameters = parameters.map(|parameter| format!("path:{}", parameter.name));
     let fields = Vec::from_iter(references.iter().cloned().chain(parameters));
-    let pairs = Vec::from_iter(fields.iter().map(|it| format!("{}={{{it}}}", query_name(it))));
+    let names = Vec::from_iter(fields.iter().map(|field| query_name(field)));
+    let pair = |(index, field): (usize, &String)| {
+        let name = &names[index];
+        // Most frameworks keep only one value of a repeated parameter.
+        match names[..index].contains(name) {
+            true => format!("{name}_{}={{{field}}}", index + 1),
+            false => format!("{name}={{{field}}}"),
+        }
+    };
+    let pairs = Vec::from_iter(fields.iter().enumerate().map(pair));
 
     if pairs.is_empty() || url.replace(RANDOM, "").contains('{') {
         url.to_owned()

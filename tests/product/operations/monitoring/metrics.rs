@@ -102,13 +102,14 @@ fn every_way_in_which_a_payment_fails_is_counted() {
         let pay = "[[operation]]\nname = 'pay'\nmatch = 'POST /pay'\nmoney = true\n";
         let cluster = Setup::single(policy(&["a"], pay), upstream.address).start().await;
         let order = |path: &str| Order::new(&fresh_key()).path(path);
-        let [succeeded, failed] = ["succeeded", "failed"]
+        let [succeeded, rejected, failed] = ["succeeded", "rejected", "failed"]
             .map(|it| format!(r#"oncegate_money_requests_total{{operation="pay",result="{it}"}}"#));
 
         for path in ["/pay", "/pay?status=402", "/orders?status=500"] {
             order(path).post(cluster.gateway(0)).await;
         }
-        assert_eq!(total(&cluster, &succeeded).await, 2.0);
+        assert_eq!(total(&cluster, &succeeded).await, 1.0);
+        assert_eq!(total(&cluster, &rejected).await, 1.0);
 
         for path in ["/pay?status=500", "/pay?status=429", "/pay?drop=after"] {
             let before = total(&cluster, &failed).await;
@@ -123,6 +124,6 @@ fn every_way_in_which_a_payment_fails_is_counted() {
             () = until("it runs", async || upstream.executions(&abandoned.key) == 1) => {}
         }
         until("it is counted", async || total(&cluster, &failed).await > before).await;
-        assert_eq!(total(&cluster, &succeeded).await, 2.0);
+        assert_eq!(total(&cluster, &succeeded).await, 1.0);
     });
 }

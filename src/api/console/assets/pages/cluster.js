@@ -17,7 +17,7 @@ import {
 import { h } from "../dom.js";
 import { UNKNOWN, bytes, integer, plural, utc } from "../format.js";
 import { leaderReason, linkHealth, linkTable, networkNotices, roundTripTable } from "../network.js";
-import { lostUpstreamNotice } from "../upstreams.js";
+import { lostUpstreamNotice, stoppedPaymentsNotice } from "../upstreams.js";
 
 /** Replicas are not polled at the same instant, so a smaller lag is normal under load. */
 const LAG_WARNING = 100;
@@ -67,6 +67,7 @@ export function clusterNotices(cluster) {
   const [deadline] = operations.flatMap((it) => it.decided_until ?? []).sort();
   const short = healing?.under_replicated.length ?? 0;
   return [
+    cluster.stopped_payments?.map(stoppedPaymentsNotice),
     replication.not_ready && notice("bad", `This process is not ready: ${replication.not_ready}`),
     quarantine &&
       !quarantine.ended_at &&

@@ -19,7 +19,14 @@ import {
 import { h, withValues } from "../dom.js";
 import { duration, integer, plural, withQuery } from "../format.js";
 import { routeOf } from "../operation-filter.js";
-import { COUNT_COLUMNS, counts, errorCodes, requestCount, share } from "../traffic.js";
+import {
+  COUNT_COLUMNS,
+  counts,
+  errorCodes,
+  incompleteNotice,
+  requestCount,
+  share,
+} from "../traffic.js";
 
 const PATH = "#/operations";
 const ROWS_AT_FIRST = 25;
@@ -30,12 +37,15 @@ const MORE_ROWS = 100;
  * @property {string} name
  * @property {OperationSummary} [operation] Missing if only the traffic has this name.
  * @property {OperationStats | null} stats Null for an admin who is limited to tenants.
+ * @property {boolean} isComplete Whether `stats` has all of the last minute's requests.
  */
 
 /** @type {OperationStats} */
 const UNMEASURED = {
   requests: {},
   errors: {},
+  passed_errors: 0,
+  stopped: false,
   unprotected: 0,
   shadow: {},
   execution_p99_ms: null,
@@ -74,14 +84,15 @@ export function operationsPage({ admin, params, redraw }) {
     /** @param {Element} action */
     const header = (action) => {
       const source = stats && [", with results from the whole cluster · ", coverage(stats)];
-      return pageHeader("Operations", ["Terms of the active policy", source], action);
+      const title = pageHeader("Operations", ["Terms of the active policy", source], action);
+      return [title, stats && incompleteNotice(stats)];
     };
     if ("name" in params) {
       const row = rows.find((it) => it.name === params.name);
       return () => [
         header(h("a.button", { href: PATH }, "All operations")),
         row?.operation
-          ? h("div.operation", {}, operationCard(row.operation, row.stats))
+          ? h("div.operation", {}, operationCard(row.operation, row))
           : empty("routes", "No such operation", "The active policy does not list it."),
       ];
     }
@@ -105,6 +116,7 @@ export function operationsPage({ admin, params, redraw }) {
 /** @type {(operations: OperationSummary[], stats: Stats | null) => Row[]} */
 function busiestFirst(operations, stats) {
   const listed = new Map(operations.map((it) => [it.name, it]));
+  const isComplete = stats?.operations_complete ?? false;
   const measured = new Map(Object.entries(stats?.operations ?? {}));
   /** @param {string} name */
   const results = (name) => measured.get(name) ?? UNMEASURED;
@@ -114,12 +126,18 @@ function busiestFirst(operations, stats) {
     .filter((name) => listed.has(name) || requestCount(results(name)) > 0)
     .sort((a, b) => path(a).localeCompare(path(b)))
     .sort((a, b) => requestCount(results(b)) - requestCount(results(a)))
-    .map((name) => ({ name, operation: listed.get(name), stats: stats && results(name) }));
+    .map((name) => ({
+      name,
+      operation: listed.get(name),
+      stats: stats && results(name),
+      isComplete,
+    }));
 }
 
 /** @type {(row: Row, query: string) => boolean} */
-function isMatch({ name, operation, stats }, query) {
-  const terms = operation ? [routeOf(operation), modeName(operation)] : [];
+function isMatch(row, query) {
+  const { name, operation, stats } = row;
+  const terms = operation ? [routeOf(operation), modeOf(operation, row)[1]] : [];
   if (operation?.money) terms.push("money");
   if (stats?.unprotected) terms.push("unprotected");
   const text = [title(name), ...terms, ...Object.keys(stats?.errors ?? {})].join(" ").toLowerCase();
@@ -142,7 +160,8 @@ function list(rows, shown) {
 }
 
 /** @param {Row} row */
-function tableRow({ name, operation, stats }) {
+function tableRow(row) {
+  const { name, operation, stats } = row;
   const href = `${PATH}?${new URLSearchParams({ name })}`;
   const label = operation
     ? [h("div", {}, h("a", { href }, title(name))), h("small.muted", {}, otherRoute(operation))]
@@ -151,7 +170,8 @@ function tableRow({ name, operation, stats }) {
   const status = h(
     "div.row",
     {},
-    operation && modeBadge(operation, stats),
+    operation?.money && stats?.stopped && badge("bad", "Payments stopped"),
+    operation && badge(...modeOf(operation, row)),
     operation?.money && badge("neutral", "Money"),
     operation?.terms.header.required && badge("neutral", "Key required"),
     hasWarning && badge("warn", "Check timeouts"),
@@ -163,30 +183,28 @@ function tableRow({ name, operation, stats }) {
 /** @param {string} name */
 const title = (name) => name || "Unlisted routes";
 
-/** @param {OperationSummary} operation */
-const modeName = ({ mode }) => (mode === "shadow" ? "Shadow mode" : "Enforced");
-
-/** @type {(operation: OperationSummary, stats: OperationStats | null) => Element} */
-function modeBadge(operation, stats) {
-  if (operation.mode === "shadow") return badge("accent", modeName(operation));
-  // Without traffic, nothing shows that the clients send keys.
-  if (!stats || requestCount(stats) === 0) return badge("neutral", "Set to enforce");
-  if (!stats.unprotected) return badge("good", modeName(operation));
-  return badge("warn", `${share(stats.unprotected, stats)} unprotected`);
+/** @type {(operation: OperationSummary, row: Row) => [tone: string, label: string]} */
+function modeOf({ mode }, { stats, isComplete }) {
+  if (mode === "shadow") return ["accent", "Shadow mode"];
+  if (stats?.unprotected) return ["warn", `${share(stats.unprotected, stats)} unprotected`];
+  // Only the whole traffic shows that the clients send keys.
+  if (!stats || !isComplete || requestCount(stats) === 0) return ["neutral", "Set to enforce"];
+  return ["good", "Enforced"];
 }
 
 /** @type {(it: OperationSummary) => Child} The route, unless it is also the name. */
 const otherRoute = (it) => it.name !== routeOf(it) && routeOf(it);
 
-/** @type {(operation: OperationSummary, stats: OperationStats | null) => Element} */
-function operationCard(operation, stats) {
+/** @type {(operation: OperationSummary, row: Row) => Element} */
+function operationCard(operation, row) {
+  const { stats } = row;
   const { name, mode, terms } = operation;
   const { header, scope, retention_ms, mismatch } = terms;
   const badges = [
     operation.money && badge("neutral", "Money"),
     operation.reconciled && badge("neutral", "Reconciler"),
     operation.second_approval && badge("neutral", "Second approval"),
-    modeBadge(operation, stats),
+    badge(...modeOf(operation, row)),
   ];
   return card(
     [title(name), " ", h("code.muted", {}, otherRoute(operation))],

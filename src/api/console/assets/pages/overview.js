@@ -67,7 +67,7 @@ export function overviewPage(context) {
         plots(stats).map((plot) => chart({ slots, cursor, moveCursor }, plot)),
       ),
       trafficCard(stats, OPERATIONS_SHOWN),
-      upstreamsCard(stats),
+      upstreamsCard(stats, cluster),
       clusterMap(cluster, context.isLive()),
       errorsByCode(stats),
     ];
