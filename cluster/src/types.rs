@@ -66,7 +66,6 @@ pub struct Quota {
 
 /// A number of records, and when they will be gone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RecordCount {
     /// All records.
     pub records: u64,

@@ -9,7 +9,6 @@ use crate::time::{Millis, Timestamp};
 /// How a restored shard treats a claim whose key may have executed since the backup. Without a
 /// rule, the claim is rejected and leaves no record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum QuarantineRule {
     /// Stores the claim as a [held](Generation::is_held) generation.
     Hold {
@@ -55,7 +54,6 @@ impl QuarantineRule {
 
 /// What happened to a generation after its outcome became unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct Trail {
     /// When the generation became indeterminate.
     pub indeterminate_since: Option<Timestamp>,
@@ -84,7 +82,6 @@ pub struct Release {
 
 /// One lookup by the reconciler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Lookup {
     /// When it was sent, in shard time.
     pub at: Timestamp,
@@ -98,7 +95,6 @@ pub struct Lookup {
 
 /// Why a lookup did not resolve a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum LookupResult {
     /// The API has no trace of the request. A later miss can release the key.
     NotFound,

@@ -7,7 +7,6 @@ use crate::record::Generation;
 
 /// Why a record became indeterminate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Cause {
     /// The record was created by a release that did not store causes.
     Unrecorded,

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 pub enum ReleaseEvidence {
     /// The command was converted from the untagged format. No other crate can construct this
     /// variant.
-    #[non_exhaustive]
     Unstated,
     /// No byte of the request was sent under the grant.
     NotSent,

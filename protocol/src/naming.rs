@@ -85,7 +85,6 @@ use crate::time::Timestamp;
 
 /// Restricts or extends one command of a log entry. The variant order is part of the log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Qualifier {
     /// Every fence from this command on is greater than this one. A key's fences then keep
     /// increasing when its record moves to another shard.
@@ -133,7 +132,6 @@ pub enum Qualifier {
 
 /// What a replica that has applied the barrier knows about a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NameStatus {
     /// When the [occupant](Record::occupant) got the name, even if it has expired since. Only a log
     /// entry ends it.

@@ -7,7 +7,6 @@ use crate::types::ShardId;
 
 /// A backup's coverage of one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ShardCoverage {
     /// The shard, as numbered in the cluster that was backed up.
     pub shard: ShardId,

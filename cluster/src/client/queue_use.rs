@@ -9,7 +9,6 @@ use crate::router::Router;
 
 /// The use of one resource.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct QueueUse {
     /// Commands for `shard_queue`, and bytes for `link` and `disk`.
     pub used: usize,

@@ -24,7 +24,6 @@ pub struct ScanCursor {
 
 /// One step of a scan. It may hold no records.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ScanPage {
     /// The tenant's records in this step.
     pub records: Vec<(RecordName, Record)>,

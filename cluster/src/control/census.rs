@@ -34,7 +34,6 @@ const RAISES_IN_FLIGHT: usize = 256;
 
 /// Selects one page of a census.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CensusRequest {
     /// The naming version that the shard must have reached.
     pub naming: u64,
@@ -52,7 +51,6 @@ pub struct CensusRequest {
 
 /// One page of a census.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CensusPage {
     /// The records, as they were before any retention was raised.
     pub groups: BTreeMap<CensusGroup, RecordCount>,
@@ -62,7 +60,6 @@ pub struct CensusPage {
 
 /// What records are counted by.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CensusGroup {
     /// The records' tenant.
     pub tenant: String,

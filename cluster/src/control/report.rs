@@ -12,7 +12,6 @@ use crate::types::{NodeId, ShardId};
 
 /// The state of the continuous backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BackupStatus {
     /// Where it is stored.
     pub location: String,

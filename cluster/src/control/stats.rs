@@ -40,7 +40,6 @@ pub type Values = BTreeMap<String, u64>;
 
 /// The statistics of one process for one interval.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Report {
     /// Identifies the process until it exits.
     pub process: u64,
@@ -63,7 +62,6 @@ impl Report {
 
 /// The sum of the reports for one interval.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Sample {
     /// The number of processes that reported.
     pub processes: u64,
@@ -73,7 +71,6 @@ pub struct Sample {
 
 /// The statistics of the cluster.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct History {
     /// Samples by the end of their interval.
     pub samples: BTreeMap<Timestamp, Sample>,

@@ -10,7 +10,6 @@ use crate::types::{NodeId, ShardId};
 
 /// The state of self-healing, as one process sees it.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct HealingStatus {
     /// How long a node must be unreachable before its replicas are rebuilt elsewhere.
     pub dead_after: Duration,

@@ -23,7 +23,6 @@ use crate::types::NodeId;
 
 /// The size and age of the queue of indeterminate records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct IndeterminateSummary {
     /// The number of records.
     pub records: u64,

@@ -7,7 +7,6 @@ use crate::types::{NodeId, ShardId};
 
 /// The replication state of one node.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct NodeReplication {
     /// The node.
     pub node: NodeId,

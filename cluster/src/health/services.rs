@@ -32,7 +32,6 @@ pub(crate) type Passes = BTreeMap<String, Option<u32>>;
 
 /// The health checks of one gateway.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct ServiceChecks {
     /// Each service, with the age of its latest successful check if it could take more traffic.
     pub passed: BTreeMap<String, Option<Duration>>,

@@ -14,7 +14,6 @@ use crate::types::{NodeId, ShardId};
 
 /// A Raft group that is not known to keep its quorum if a node stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QuorumRisk {
     /// The shard, or `None` for the metadata group.
     pub shard: Option<ShardId>,

@@ -12,7 +12,6 @@ use crate::types::{NodeId, ShardId};
 
 /// The links between the nodes, and their effect on the leaders, as one process sees them.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct NetworkStatus {
     /// The link between each pair of running nodes.
     pub links: Vec<LinkStatus>,
@@ -33,7 +32,6 @@ pub struct NetworkStatus {
 
 /// One direction of a link, as its sender measures it.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct DirectionStatus {
     /// The sender.
     pub from: NodeId,
@@ -50,7 +48,6 @@ pub struct DirectionStatus {
 
 /// What keeps a process from storing responses as fast as they arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Bottleneck {
     /// The link from the first process to the second.
     Link([NodeId; 2]),
@@ -82,7 +79,6 @@ impl fmt::Display for Bottleneck {
 
 /// The link between two running nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LinkStatus {
     /// The two nodes, the lower ID first.
     pub nodes: [NodeId; 2],
@@ -96,7 +92,6 @@ pub struct LinkStatus {
 
 /// Why a shard is led by its current leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum LeaderReason {
     /// The shard's home prefers the leader's region.
     Preferred,

@@ -23,7 +23,6 @@ pub(crate) struct Annex {
 
 /// The stored form of a [constant](crate::Client::constant).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum StoredConstant {
     /// The value.
     Plain([u8; 32]),
@@ -33,7 +32,6 @@ pub enum StoredConstant {
 
 /// A tenant, an operation, or one tenant's operation, whose quarantine has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct EndedScope {
     /// The restore epoch of the quarantine.
     pub epoch: u8,
@@ -65,7 +63,6 @@ impl EndedScope {
 
 /// Identifies an entry of the audit log, and orders it by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AuditId {
     /// When the entry was made, in cluster time.
     pub at: Timestamp,

@@ -21,7 +21,6 @@ const POLICY_VERSIONS_BYTES_MAX: usize = 32 << 20;
 
 /// How earlier policies named the records that may still exist. Opaque to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PreviousSchemes {
     /// The namings; empty if there are none. Backups carry it.
     pub document: Bytes,

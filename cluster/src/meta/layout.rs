@@ -34,7 +34,6 @@ pub(crate) struct Layout {
 
 /// A fixed list of shards that stores the records with one set name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ShardSet {
     /// The [home part](protocol::Scope::home) of its records' names.
     pub name: Option<String>,
@@ -56,7 +55,6 @@ pub struct ShardSet {
 
 /// The failure that a shard set's replicas are placed to survive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Survive {
     /// The loss of a region. Replicas are spread over regions.
     #[default]
@@ -67,7 +65,6 @@ pub enum Survive {
 
 /// The life cycle of a shard set, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum SetState {
     /// Its replicas are starting. No request uses it.
     Starting,

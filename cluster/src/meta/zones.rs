@@ -18,7 +18,6 @@ pub type Zones = BTreeMap<NodeId, String>;
 
 /// Why replicas cannot be placed as requested. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum PlacementError {
     /// A reason that does not concern zones.
     #[error(transparent)]

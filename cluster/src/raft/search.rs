@@ -18,7 +18,6 @@ const STEP_BYTES: usize = 1 << 20;
 
 /// One step of a search, in name order. Responses are reduced to their statuses.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SearchPage {
     /// The records that were found.
     pub records: Vec<(RecordName, Record)>,

@@ -140,7 +140,6 @@ pub(super) enum Objection {
 
 /// Two processes that run with the ID of one node, for example after its disk was cloned.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Duplicate {
     /// The node.
     pub node: NodeId,

@@ -35,7 +35,6 @@ enum Kind {
     "must be an address and a port, such as \"127.0.0.1:7101\", \"[::1]:7101\" or \
      \"node1.internal:7101\""
 )]
-#[non_exhaustive]
 pub struct InvalidAddress;
 
 impl Address {

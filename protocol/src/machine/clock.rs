@@ -65,7 +65,6 @@ pub(super) enum Corrections {
 
 /// What a leader knows about the clock that stamped an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ClockReading {
     /// Identifies the era. Two timestamps of one era differ by the real time between them.
     pub era: u64,

@@ -11,7 +11,6 @@ use crate::time::Millis;
 /// An instruction to the whole shard, applied before the batch of its entry. The order of the
 /// variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Directive {
     /// Describes the clock that stamped the entry.
     Clock(ClockReading),
@@ -27,7 +26,6 @@ pub enum Directive {
 
 /// One entry of a shard's log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LogEntry {
     /// The timestamp and the commands. It comes first, so that an encoded entry starts with the
     /// timestamp.
@@ -52,7 +50,6 @@ impl From<Batch> for LogEntry {
 /// Shard-wide state that [`Machine`] has no field for. Only a [`Directive`] changes it, so it keeps
 /// its default for as long as a replica of an earlier release may have to read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ShardExtension {
     /// The discontinuities of shard time.
     pub clock: ShardClock,
@@ -60,7 +57,6 @@ pub struct ShardExtension {
 
 /// All shard-wide state, persisted atomically with the records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ExtendedMachine {
     /// The state that every release has.
     pub machine: Machine,

@@ -14,7 +14,6 @@ use crate::types::NodeId;
 
 /// The clock that stamps log entries, as one process sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClusterTime {
     /// The current cluster time.
     pub time: Timestamp,
@@ -59,7 +58,6 @@ impl From<Timestamp> for ClusterTime {
 
 /// Why a clock step was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum AcceptError {
     /// Cluster time is already the wall time.
     #[error("the wall clocks agree with cluster time; there is no step to accept")]

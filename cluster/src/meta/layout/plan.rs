@@ -12,7 +12,6 @@ pub const DRAINING_SETS_MAX: usize = 16;
 
 /// The active set that one home should have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SetSpec {
     /// The home; `None` for tenants without one.
     pub home: Option<String>,
@@ -39,7 +38,6 @@ pub struct SetPlan {
 
 /// Why the shard sets cannot be changed. No request is affected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum SetError {
     /// The shard count is out of range.
     #[error(

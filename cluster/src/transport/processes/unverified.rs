@@ -18,7 +18,6 @@ use crate::types::NodeId;
 /// A sidelined process that may have granted keys in a split brain. A node could not compare the
 /// process's log with its own to find out.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct UnverifiedCopy {
     /// The node whose data directory the process has.
     pub node: NodeId,
