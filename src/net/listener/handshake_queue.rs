@@ -26,7 +26,7 @@ const TURNS_PER_THREAD: usize = 2;
 /// How long a handshake waits for its turn. A burst that takes less is served whole.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Longer than the 1 s that the shipped load balancers wait for a connection, and well below the
+/// Longer than the 1 s that most shipped load balancers wait for a connection, and well below the
 /// 2 s that HAProxy gives a check by default.
 const PATIENCE: Duration = Duration::from_millis(1100);
 

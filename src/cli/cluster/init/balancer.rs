@@ -29,7 +29,7 @@ mod tests {
     fn each_backend_lists_every_host_and_a_path_stays_one_word() {
         let hosts = Vec::from_iter((1..=5).map(|id| format!("n{id}.test")));
         let text = configuration(&hosts, Path::new("/ann's #1/ca.pem"));
-        assert_eq!(text.matches("server node-5 n5.test:8080").count(), 3, "{text}");
+        assert_eq!(text.matches("server node-5 n5.test:8080").count(), 4, "{text}");
         assert!(text.contains(r"ca-file '/ann'\''s #1/ca.pem'") && !text.contains('$'), "{text}");
     }
 }
