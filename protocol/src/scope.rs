@@ -109,14 +109,24 @@ impl RecordName {
     /// Decodes the scope and key, formatting a natural key like [`NaturalKey::text`]. Returns
     /// `None` for keyless, shadow-mode and malformed names.
     pub fn parts(&self) -> Option<(Scope, String)> {
-        let (space, scope, mut rest) = self.split()?;
+        Some((self.scope()?, self.key()?.into_owned()))
+    }
+
+    /// The second of [`Self::parts`].
+    pub fn key(&self) -> Option<Cow<'_, str>> {
+        let (space, mut rest) = self.after_scope()?;
         let key = match space & !AT_HOME {
-            HEADER_KEY_SPACE => take_text(&mut rest)?,
-            NATURAL_KEY_SPACE => natural::list(&take_list(&mut rest)?),
-            DIGEST_SPACE => format!("digest:{}", hex::encode(rest.split_off(..32)?)),
+            HEADER_KEY_SPACE => borrow_text(&mut rest)?.into(),
+            NATURAL_KEY_SPACE => natural::list(&take_list(&mut rest)?).into(),
+            DIGEST_SPACE => format!("digest:{}", hex::encode(rest.split_off(..32)?)).into(),
             _ => return None,
         };
-        rest.is_empty().then_some((scope, key))
+        rest.is_empty().then_some(key)
+    }
+
+    /// Whether the name was made by [`Self::new`].
+    pub fn has_client_key(&self) -> bool {
+        self.0.first().is_some_and(|space| space & !AT_HOME == HEADER_KEY_SPACE)
     }
 
     /// Decodes the scope of a name of any kind, or returns `None` if it is malformed.
@@ -129,8 +139,8 @@ impl RecordName {
     #[must_use]
     pub fn with_key_digest(&self, digest: impl FnOnce(&[u8]) -> [u8; 32]) -> Self {
         const FLAGS: u8 = OBSERVED | AT_HOME;
-        match self.split() {
-            Some((space, _, key)) if space & !FLAGS != DIGEST_SPACE => {
+        match self.after_scope() {
+            Some((space, key)) if space & !FLAGS != DIGEST_SPACE => {
                 let scope = &self.0[1..self.0.len() - key.len()];
                 Self([&[space & FLAGS | DIGEST_SPACE], scope, &digest(&self.0)].concat().into())
             }
@@ -142,6 +152,9 @@ impl RecordName {
     /// [digest](Self::with_key_digest) yet, because that covers the home.
     #[must_use]
     pub fn with_home(&self, home: Option<&str>) -> Self {
+        if self.home() == home {
+            return self.clone();
+        }
         let Some((space, scope, key)) = self.split() else { return self.clone() };
         let mut bytes = within(space & !AT_HOME, &Scope { home: home.map(str::to_owned), ..scope });
         bytes.extend_from_slice(key);
@@ -150,11 +163,27 @@ impl RecordName {
 
     /// The first byte, the scope and the encoded key.
     fn split(&self) -> Option<(u8, Scope, &[u8])> {
+        self.split_with(str::to_owned)
+    }
+
+    /// The first byte and the encoded key.
+    fn after_scope(&self) -> Option<(u8, &[u8])> {
+        // An empty string allocates nothing.
+        self.split_with(|_| String::new()).map(|(space, _, key)| (space, key))
+    }
+
+    fn split_with(&self, copy: fn(&str) -> String) -> Option<(u8, Scope, &[u8])> {
         let (space, mut rest) = self.0.split_first()?;
-        let tenant = take_text(&mut rest)?;
+        let take = |rest: &mut &[u8]| borrow_text(rest).map(copy);
+        let take_option = |rest: &mut &[u8]| match rest.split_off_first()? {
+            0 => Some(None),
+            1 => take(rest).map(Some),
+            _ => None,
+        };
+        let tenant = take(&mut rest)?;
         let home = match space & AT_HOME {
             0 => None,
-            _ => Some(take_text(&mut rest)?),
+            _ => Some(take(&mut rest)?),
         };
         let sub_account = take_list(&mut rest)?;
         let credential = take_option(&mut rest)?;
@@ -271,16 +300,6 @@ fn take_list(rest: &mut &[u8]) -> Option<Vec<String>> {
         parts.push(take_text(rest)?);
     }
     Some(parts)
-}
-
-fn take_option(rest: &mut &[u8]) -> Option<Option<String>> {
-    let (tag, after) = rest.split_first()?;
-    *rest = after;
-    match tag {
-        0 => Some(None),
-        1 => Some(Some(take_text(rest)?)),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

@@ -36,6 +36,7 @@ pub(crate) use reachable::{
 
 use super::token::{TOKEN_BYTES_MAX, TokenError, is_subject};
 use crate::auth::published;
+use crate::config::keyring::CredentialKey;
 use crate::config::policy::reserved::{
     ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, CALLER_PREFIX, JWT_PREFIX, TRUSTED_CREDENTIAL,
 };
@@ -191,12 +192,12 @@ impl Tenants {
         head: &Parts,
         callers: &Callers,
         now: Timestamp,
-        digest_key: impl Future<Output = Result<[u8; 32], Problem>>,
+        digest_key: impl Future<Output = Result<CredentialKey, Problem>>,
     ) -> Result<Identity, Problem> {
         self.refuse_suspended_key(head, callers)?;
         if callers.needs_credential {
             // Only the verdict counts, so any digest key will do.
-            let (anyone, unused) = (Callers::default(), async { Ok([0; 32]) });
+            let (anyone, unused) = (Callers::default(), async { Ok(CredentialKey::unused()) });
             Box::pin(self.identify_with(head, &anyone, |key| self.api_key(key), now, unused))
                 .await?;
         }
@@ -217,7 +218,7 @@ impl Tenants {
         callers: &Callers,
         owner: Option<Identity>,
         now: Timestamp,
-        digest_key: impl Future<Output = Result<[u8; 32], Problem>>,
+        digest_key: impl Future<Output = Result<CredentialKey, Problem>>,
     ) -> Result<Identity, Problem> {
         let api_key = |_: &[u8]| owner.map(|it| gateway_only(it.tenant, it.credential));
         self.identify_with(head, callers, api_key, now, digest_key).await
@@ -229,7 +230,7 @@ impl Tenants {
         callers: &Callers,
         api_key: impl FnOnce(&[u8]) -> Option<Credential>,
         now: Timestamp,
-        digest_key: impl Future<Output = Result<[u8; 32], Problem>>,
+        digest_key: impl Future<Output = Result<CredentialKey, Problem>>,
     ) -> Result<Identity, Problem> {
         let (headers, auth) = (&head.headers, &self.shared.auth);
         if !callers.ignores_credentials {
@@ -385,8 +386,9 @@ impl Tenants {
     }
 
     fn api_key(&self, key: &[u8]) -> Option<Credential> {
-        let digest = (key.len() <= KEY_BYTES_MAX).then(|| sha256(key))?;
-        self.shared.credentials.get(&digest).cloned()
+        let listed = &self.shared.credentials;
+        let digest = (key.len() <= KEY_BYTES_MAX && !listed.is_empty()).then(|| sha256(key))?;
+        listed.get(&digest).cloned()
     }
 
     /// `secret` and its verifier, if it is a JWT that is not left to the API.

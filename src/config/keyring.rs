@@ -1,5 +1,6 @@
 //! The encryption key file: one 256-bit key per line. The first encrypts, and all decrypt.
 
+mod credential;
 mod variable;
 
 use std::fmt;
@@ -10,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::hmac::{self, HMAC_SHA256};
 
+pub(crate) use self::credential::{CredentialKey, LastCredentialKey};
 pub(crate) use self::variable::SecretList;
 use crate::net::text_file;
 
@@ -30,7 +32,11 @@ pub(crate) struct Key {
 }
 
 /// At least one key.
-pub(crate) struct Keyring(Vec<Key>);
+pub(crate) struct Keyring {
+    keys: Vec<Key>,
+    /// What these keys have decrypted. It is dropped with them.
+    pub(crate) credential_key: LastCredentialKey,
+}
 
 impl KeyId {
     pub(crate) fn parse(text: &str) -> Option<Self> {
@@ -86,25 +92,28 @@ impl Keyring {
                 ));
             }
         }
-        if keys.is_empty() { Err(format!("the file has no key; {FORMAT}")) } else { Ok(Self(keys)) }
+        if keys.is_empty() {
+            return Err(format!("the file has no key; {FORMAT}"));
+        }
+        Ok(Self { keys, credential_key: LastCredentialKey::default() })
     }
 
     /// The key that encrypts.
     pub(crate) fn primary(&self) -> &Key {
-        &self.0[0]
+        &self.keys[0]
     }
 
     pub(crate) fn keys(&self) -> &[Key] {
-        &self.0
+        &self.keys
     }
 
     pub(crate) fn get(&self, id: KeyId) -> Option<&Key> {
-        self.0.iter().find(|key| key.id == id)
+        self.keys.iter().find(|key| key.id == id)
     }
 
     /// The IDs in file order.
     pub(crate) fn ids(&self) -> Vec<String> {
-        self.0.iter().map(|key| key.id.to_string()).collect()
+        self.keys.iter().map(|key| key.id.to_string()).collect()
     }
 }
 

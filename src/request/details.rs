@@ -164,9 +164,7 @@ impl NewDetails<'_> {
         let key_tag = self.upstream_key.and_then(|key| match key {
             UpstreamKey::Derived => Some(DERIVED_KEY),
             UpstreamKey::Scoped => Some(SCOPED_KEY),
-            UpstreamKey::Raw(key) => {
-                name.parts().is_some_and(|(_, own)| *key == own).then_some(SAME_KEY)
-            }
+            UpstreamKey::Raw(key) => name.key().is_some_and(|own| *key == *own).then_some(SAME_KEY),
         });
         let request_id = &self.origin.request_id.0;
         Head { request, request_id, gateway: origin::process_name(), key_tag }
@@ -276,8 +274,8 @@ impl<'a> Details<'a> {
             }
         }
         let name = real_name.map_or_else(|| name.clone(), RecordName::from_bytes);
-        details.key = encoded.and_then(|_| name.parts()).map(|(_, key)| key);
-        details.is_key_natural = details.key.is_some() && client_key(&name).is_none();
+        details.key = encoded.and_then(|_| name.key()).map(Cow::into_owned);
+        details.is_key_natural = details.key.as_ref().is_some_and(|key| !is_client_key(&name, key));
         details.is_key_scoped = key_tag == Some(SCOPED_KEY);
         details.is_key_derived = key_tag == Some(DERIVED_KEY) || details.is_key_scoped;
         match key_tag.zip(details.key.as_ref()) {
@@ -292,9 +290,12 @@ impl<'a> Details<'a> {
 
 /// The key in a record's name, unless it is a natural key or a digest.
 pub(crate) fn client_key(name: &RecordName) -> Option<String> {
-    let (scope, text) = name.parts()?;
-    let key = IdempotencyKey::from_text(&text, text.len()).ok()?;
-    (RecordName::new(&scope, &key) == *name).then_some(text)
+    name.key().filter(|key| is_client_key(name, key)).map(Cow::into_owned)
+}
+
+fn is_client_key(name: &RecordName, key: &str) -> bool {
+    name.has_client_key()
+        && IdempotencyKey::from_text(key, key.len()).is_ok_and(|valid| valid.as_str() == key)
 }
 
 /// Whether a stored value is certainly what the request held: not truncated, and valid UTF-8.

@@ -79,10 +79,11 @@ impl Search<'_> {
     /// cannot be computed or looked up. Also if the caller may have used the key as a guest.
     pub(crate) async fn locate(&self, subject: Subject) -> Result<Located, Problem> {
         let located = self.locate_own(subject).await?;
-        if let Some(guest) = self.former_guest(&located) {
+        let Ok(route) = located.subject.settings(self.policy) else { return Ok(located) };
+        if let Some(guest) = self.former_guest(&located, &route) {
             Box::pin(self.refuse_key_of(&guest, &located)).await?;
         }
-        if self.may_outlive_redirect(&located) {
+        if self.may_outlive_redirect(&located, route.settings.retention) {
             return Box::pin(self.find_follower(located)).await;
         }
         Ok(located)

@@ -20,6 +20,7 @@ use protocol::{Claim, Command, CommandOutput, RecordName, ShardPosition, Timesta
 use tokio::sync::watch;
 
 use super::{DigestResult, Store};
+use crate::config::keyring::CredentialKey;
 use crate::problem::Problem;
 use crate::schemes::ClusterPolicy;
 use crate::store::encryption::Encryption;
@@ -90,7 +91,7 @@ calls! {
         client.name_status(name, naming, linearizable, deadline);
     async fn listed_name(name: &RecordName, deadline: Instant) -> Submitted<RecordName> =
         encryption.listed_name(client, name, deadline);
-    async fn credential_key() -> Result<[u8; 32], Problem> = encryption.credential_key(client);
+    async fn credential_key() -> Result<CredentialKey, Problem> = encryption.credential_key(client);
 }
 
 calls! {

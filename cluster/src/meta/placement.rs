@@ -2,8 +2,10 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
+use foldhash::fast::FixedState;
 use protocol::RecordName;
 use ring::digest::{SHA256, digest};
 
@@ -13,22 +15,25 @@ use crate::types::ShardId;
 /// Number of slots that names hash to, and so the largest number of shards.
 pub const SLOTS: u16 = 4096;
 
+/// How many slots a thread remembers.
+const RECENT_NAMES: usize = 128;
+
 /// The slot of a name: the first eight bytes of its SHA-256, big endian, modulo [`SLOTS`].
 pub fn slot_of(name: &RecordName) -> u16 {
     thread_local! {
-        /// A claim needs its shard several times in a row.
-        static LAST: RefCell<(Vec<u8>, Option<u16>)> = const { RefCell::new((Vec::new(), None)) };
+        /// A request needs its shard for each of its commands, and others run in between.
+        static RECENT: RefCell<Vec<Option<(RecordName, u16)>>> =
+            RefCell::new(vec![None; RECENT_NAMES]);
     }
-    LAST.with_borrow_mut(|(last, slot)| {
-        if last != name.as_bytes() {
-            name.as_bytes().clone_into(last);
-            *slot = None;
-        }
-        *slot.get_or_insert_with(|| {
+    let place = FixedState::default().hash_one(name) as usize % RECENT_NAMES;
+    RECENT.with_borrow_mut(|recent| {
+        recent[place].take_if(|(other, _)| other != name);
+        let (_, slot) = recent[place].get_or_insert_with(|| {
             let hash = digest(&SHA256, name.as_bytes());
             let head = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
-            (u64::from_be_bytes(*head) % u64::from(SLOTS)) as u16
-        })
+            (name.clone(), (u64::from_be_bytes(*head) % u64::from(SLOTS)) as u16)
+        });
+        *slot
     })
 }
 

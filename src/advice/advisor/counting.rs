@@ -47,7 +47,11 @@ impl Advisor {
         let found = Details::of_digest(&claim.print).references;
         self.count(|counts| {
             counts.with_references += 1;
-            counts.found_references.extend(found.into_keys().map(str::to_owned));
+            for name in found.into_keys() {
+                if !counts.found_references.contains(name) {
+                    counts.found_references.insert(name.to_owned());
+                }
+            }
         });
     }
 

@@ -6,6 +6,7 @@ use ring::hmac;
 use sha2::{Digest, Sha256};
 
 use super::cookie_pieces;
+use crate::config::keyring::CredentialKey;
 use crate::config::policy::reserved::{PASSTHROUGH_PREFIX, SESSION_PREFIX};
 use crate::config::{CallerKind, CredentialSource, Rotation, RouteMatch};
 
@@ -80,7 +81,7 @@ impl<'a> Credentials<'a> {
 
     /// The passthrough credential name. It is part of record names, so it must never change. That
     /// is why it covers pieces only if there is nothing else.
-    pub(crate) fn name(&self, rotation: Rotation, key: &[u8; 32]) -> String {
+    pub(crate) fn name(&self, rotation: Rotation, key: &CredentialKey) -> String {
         let (prefix, count) = match (rotation, self.header_count()) {
             (Rotation::Mixed, 0) => (SESSION_PREFIX, self.listed.len()),
             (Rotation::Mixed, headers) => (PASSTHROUGH_PREFIX, headers),
@@ -88,7 +89,7 @@ impl<'a> Credentials<'a> {
         };
         let count = if self.are_only_pieces() { usize::MAX } else { count };
 
-        let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
+        let mut mac = hmac::Context::with_key(key.hmac());
         for part in self.all().take(count).flat_map(|(name, value)| [name.as_bytes(), value]) {
             mac.update(&(part.len() as u64).to_be_bytes());
             mac.update(part);
@@ -148,8 +149,8 @@ mod tests {
             CredentialSource::Header("authorization".into()),
             CredentialSource::Cookie("sid".into()),
         ];
-        let name =
-            |sources, mode| Credentials::find(&headers, sources).unwrap().name(mode, &[7; 32]);
+        let key = CredentialKey::new(&[7; 32]);
+        let name = |sources, mode| Credentials::find(&headers, sources).unwrap().name(mode, &key);
         for mode in [Rotation::Stable, Rotation::Rotating] {
             assert_eq!(name(&sources[..], mode), "passthrough:247575b399c08a62bc43fc75bc4fad33");
         }

@@ -6,6 +6,7 @@ use protocol::Timestamp;
 
 use super::{Identity, Tenants};
 use crate::config::JwtKeys;
+use crate::config::keyring::CredentialKey;
 use crate::config::policy::reserved::{
     CALLER_PREFIX, JWT_PREFIX, PASSTHROUGH_PREFIX, TRUSTED_CREDENTIAL,
 };
@@ -41,7 +42,7 @@ impl Tenants {
             }
         }
         // Only the cluster has the real digest key.
-        Ok((self.identify(head, callers, now, async { Ok([0; 32]) }).await?, None))
+        Ok((self.identify(head, callers, now, async { Ok(CredentialKey::unused()) }).await?, None))
     }
 
     /// A placeholder for a caller of the policy's most general authentication method.

@@ -8,6 +8,7 @@
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
+use foldhash::fast::RandomState;
 use serde::Deserialize;
 
 use super::{Role, cookies, transit};
@@ -36,7 +37,7 @@ struct Changes {
 #[derive(Deserialize)]
 #[serde(from = "Vec<String>")]
 struct Names {
-    whole: HashSet<String>,
+    whole: HashSet<String, RandomState>,
     /// What stands before and after the `*` of each pattern.
     patterns: Vec<(String, String)>,
 }

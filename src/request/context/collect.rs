@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderMap, HeaderName};
 use ring::digest::{self, SHA256};
-use ring::hmac::{self, HMAC_SHA256};
+use ring::hmac;
 
 use super::sender::{Sender, is_verified};
 use super::{Context, Coverage, Hash, IGNORED, Label, Part};
 use crate::auth::tenant::{cookies, may_hold_credential};
+use crate::config::keyring::CredentialKey;
 use crate::config::policy::reserved::{ABSENT_CREDENTIAL, JWT_PREFIX, TRUSTED_CREDENTIAL, is_user};
 use crate::config::{CallerKind, CredentialSource, Ignored, Rotation};
 use crate::net::header_roles::{Role, Table, has_credential_word};
@@ -261,12 +262,11 @@ impl<'a> Collector<'a> {
 
     /// A password can be guessed from its hash, so `key` protects what may be a credential. The
     /// record's name keeps the hashes of one caller from being linked.
-    pub(super) fn hash(self, selection: Selection<'_>, key: Option<[u8; 32]>) -> Context {
+    pub(super) fn hash(self, selection: Selection<'_>, key: Option<&CredentialKey>) -> Context {
         let Selection { values, mut context } = selection;
         if values.is_empty() {
             return context;
         }
-        let key = key.map(|key| hmac::Key::new(HMAC_SHA256, &key));
         let salt = self.sender.name.with_home(None);
 
         let mut rest = Vec::new();
@@ -279,8 +279,8 @@ impl<'a> Collector<'a> {
             }
 
             let mut hash = digest_of([salt.as_bytes(), name].into_iter().chain(values));
-            if let Some(key) = key.as_ref().filter(|_| part.is_secret()) {
-                hash = short(hmac::sign(key, &hash).as_ref());
+            if let Some(key) = key.filter(|_| part.is_secret()) {
+                hash = short(hmac::sign(key.hmac(), &hash).as_ref());
             }
             if room == 0 {
                 rest.push(hash);

@@ -8,6 +8,7 @@ use protocol::RecordName;
 
 use super::collect::Collector;
 use super::{Context, Coverage, Differences, IGNORED, hosts};
+use crate::config::keyring::CredentialKey;
 use crate::config::policy::reserved::{
     ABSENT_CREDENTIAL, ANONYMOUS_CREDENTIAL, PASSTHROUGH_PREFIX, is_user,
 };
@@ -45,7 +46,7 @@ pub(super) struct Sender {
     /// The region in which hosts are compared, and the host.
     pub(super) host: Option<(&'static str, String)>,
     /// The key for hashing credentials, if the request has any.
-    pub(super) key: Option<[u8; 32]>,
+    pub(super) key: Option<CredentialKey>,
 }
 
 impl ContextReader<'_> {
@@ -119,7 +120,7 @@ impl ContextReader<'_> {
             || (table < Table::NEWEST && newest.select().has_secret());
 
         let key = if needs_key { Some(store.credential_key().await?) } else { None };
-        let own = collector.hash(selection, key);
+        let own = collector.hash(selection, key.as_ref());
         sender.key = key;
         Ok(Some(RequestContext { sender, own }))
     }
@@ -154,7 +155,7 @@ impl RequestContext {
             return self.own.clone().differences(&stored);
         }
         let collector = Collector { sender: &self.sender, headers, table: stored.table };
-        collector.hash(collector.select(), self.sender.key).differences(&stored)
+        collector.hash(collector.select(), self.sender.key.as_ref()).differences(&stored)
     }
 }
 

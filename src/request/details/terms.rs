@@ -44,7 +44,10 @@ impl Details<'_> {
     /// The search terms of a claim.
     pub(crate) fn terms(&self) -> Vec<u64> {
         let indexed = self.searchable().filter(|(kind, _)| *kind != Kind::DerivedKey);
-        indexed.map(|(_, value)| term(&value)).collect()
+        // The upstream's key follows the client's, and usually equals it.
+        let mut values = Vec::from_iter(indexed.map(|(_, value)| value));
+        values.dedup();
+        values.iter().map(|value| term(value)).collect()
     }
 }
 

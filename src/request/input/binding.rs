@@ -5,7 +5,7 @@
 //! session, and must not be told that its request has not run. Tags are stored, so they are frozen.
 
 use protocol::RequestDigest;
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::config::policy::reserved::ANONYMOUS_CREDENTIAL;
 
@@ -27,14 +27,13 @@ pub(crate) struct Binding {
 
 impl Binding {
     pub(crate) fn to_credential(credential: &str) -> Self {
-        Self { caller: Sha256::digest(credential).into(), tag_bytes: TAG_BYTES }
+        Self { caller: sha256(&[credential.as_bytes()]), tag_bytes: TAG_BYTES }
     }
 
     /// Binds to a credential and to the digest of its cookie's pieces. `is_bound` is whether that
     /// credential has a binding without them.
     pub(crate) fn to_pieces(credential: &str, pieces: &[u8; 32], is_bound: bool) -> Self {
-        let caller = Sha256::new_with_prefix(pieces).chain_update(credential).finalize();
-        let mut caller: [u8; 32] = caller.into();
+        let mut caller = sha256(&[pieces, credential.as_bytes()]);
 
         // The same credential without the pieces must see another caller, also in a process that
         // knows of no pieces. A request without a binding sees one only in an anonymous tag.
@@ -45,7 +44,7 @@ impl Binding {
 
     /// Turns the digest of a request into that of this caller's request.
     pub(super) fn apply(&self, digest: &mut [u8; 32]) {
-        *digest = Sha256::digest([self.caller, *digest].as_flattened()).into();
+        *digest = sha256(&[&self.caller, digest]);
         digest[..self.tag_bytes.into()].copy_from_slice(self.tag());
     }
 
@@ -67,6 +66,12 @@ impl Binding {
 /// Whether a stored request came from a guest, or from a caller whose record name others may have.
 pub(crate) fn is_from_anyone(stored: &RequestDigest) -> bool {
     [ANONYMOUS_CREDENTIAL, SPLIT_COOKIE].iter().any(|it| Binding::to_credential(it).is_of(stored))
+}
+
+fn sha256(parts: &[&[u8]]) -> [u8; 32] {
+    let mut digest = Context::new(&SHA256);
+    parts.iter().for_each(|part| digest.update(part));
+    *digest.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes")
 }
 
 #[cfg(test)]

@@ -14,8 +14,8 @@ use protocol::record::{Generation, State};
 
 use super::{Caller, GRANT, Located, Search};
 use crate::auth::tenant::{Credentials, Identity};
-use crate::config::CallerKind;
 use crate::config::policy::reserved::{ANONYMOUS_CREDENTIAL, is_user};
+use crate::config::{CallerKind, RouteMatch};
 use crate::net::offload;
 use crate::problem::{Code, OTHER_CREDENTIAL, Problem};
 use crate::request::input::ClaimInput;
@@ -31,11 +31,10 @@ pub(super) struct Guest {
 
 impl Search<'_> {
     /// That guest, if the route admits guests and they have other keys than the caller.
-    pub(super) fn former_guest(&self, located: &Located) -> Option<Guest> {
+    pub(super) fn former_guest(&self, located: &Located, route: &RouteMatch<'_>) -> Option<Guest> {
         if located.is_former {
             return None;
         }
-        let route = located.subject.settings(self.policy).ok()?;
         let guests = route.settings.callers.anonymous_tenant()?;
         let own = &located.record.identity;
         // Any two callers may have one natural key, and the policy gives each a record for it.

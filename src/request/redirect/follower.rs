@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use cluster::SubmitError;
 use protocol::command::Replay;
+use protocol::record::Retention;
 use protocol::{Claim, CommandOutput, IdempotencyKey, Outcome, Record, RecordName};
 
 use super::{Mark, digest, url_of};
@@ -63,13 +64,12 @@ impl Search<'_> {
         })
     }
 
-    /// Whether the request could follow the redirect of a route with a shorter retention.
-    pub(crate) fn may_outlive_redirect(&self, located: &Located) -> bool {
-        let Subject::Request(request) = &located.subject else { return false };
-        if located.record.operation.is_none() || located.is_former {
+    /// Whether the request could follow the redirect of a route with a shorter `retention`.
+    pub(crate) fn may_outlive_redirect(&self, located: &Located, retention: Retention) -> bool {
+        let is_request = matches!(located.subject, Subject::Request(_));
+        if !is_request || located.record.operation.is_none() || located.is_former {
             return false;
         }
-        let retention = request.route(self.policy).settings.retention;
         self.policy
             .with_unlisted()
             .any(|it| it.scope == KeyScope::Account && it.retention < retention)

@@ -3,6 +3,7 @@
 //! It names records, so its value must never change. Every write is therefore conditional on the
 //! metadata version at which the stored form, or its absence, was read.
 
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -12,7 +13,7 @@ use protocol::execution::CLAIM_TIMEOUT;
 
 use super::Encryption;
 use super::envelope::{DecryptError, open_constant, seal_constant};
-use crate::config::keyring::Key;
+use crate::config::keyring::{CredentialKey, Key, LastCredentialKey};
 use crate::problem::Problem;
 use crate::telemetry::metrics::api::DECRYPTION_FAILURES;
 
@@ -25,12 +26,12 @@ impl Encryption {
     pub(in crate::store) async fn credential_key(
         &self,
         client: &Client,
-    ) -> Result<[u8; 32], Problem> {
+    ) -> Result<CredentialKey, Problem> {
         let stored = match client.stored_constant(NAME).0 {
             Some(stored) => stored,
             None => Box::pin(self.create(client)).await.map_err(unavailable)?,
         };
-        self.open(&stored).map_err(|error| {
+        self.prepared(&stored).map_err(|error| {
             report(&error);
             unavailable("this process cannot decrypt the cluster's credential digest key")
         })
@@ -88,13 +89,24 @@ impl Encryption {
         }
     }
 
+    fn prepared(&self, stored: &StoredConstant) -> Result<CredentialKey, DecryptError> {
+        static PLAIN: LazyLock<LastCredentialKey> = LazyLock::new(LastCredentialKey::default);
+        match (stored, self.keyring()) {
+            (StoredConstant::Plain(value), _) => PLAIN.get(value, || Ok(*value)),
+            (StoredConstant::Sealed(envelope), Some(keys)) => {
+                let open = || open_constant(Some(&keys), NAME, envelope).map(|(_, value)| value);
+                keys.credential_key.get(envelope, open)
+            }
+            (StoredConstant::Sealed(_), None) => Ok(CredentialKey::new(&self.open(stored)?)),
+        }
+    }
+
     fn open(&self, stored: &StoredConstant) -> Result<[u8; 32], DecryptError> {
         match stored {
             StoredConstant::Plain(value) => Ok(*value),
             StoredConstant::Sealed(envelope) => {
                 open_constant(self.keyring().as_deref(), NAME, envelope).map(|(_, value)| value)
             }
-            _ => Err(DecryptError::Corrupt),
         }
     }
 }

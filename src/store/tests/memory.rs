@@ -16,6 +16,7 @@ use protocol::{
 use tokio::sync::{Barrier, watch};
 
 use super::{Fault, Kind, MemoryShard};
+use crate::config::keyring::CredentialKey;
 use crate::schemes::ClusterPolicy;
 use crate::store::Store;
 use crate::store::encryption::Encryption;
@@ -285,9 +286,8 @@ impl MemoryBackend {
     pub(crate) fn scheduled(&self) -> SearchPage {
         let state = self.state();
         let scheduled = state.shard.records.iter().filter(|(_, record)| record.awaits_attempt());
-        let mut page = SearchPage::default();
-        page.records = scheduled.map(|(name, record)| (name.clone(), record.clone())).collect();
-        page
+        let records = scheduled.map(|(name, record)| (name.clone(), record.clone())).collect();
+        SearchPage { records, ..SearchPage::default() }
     }
 
     pub(crate) fn missing_key(&self, policy: &ClusterPolicy) -> Option<String> {
@@ -326,7 +326,7 @@ impl MemoryBackend {
         [7; 32]
     }
 
-    pub(crate) async fn credential_key(&self) -> Result<[u8; 32], crate::problem::Problem> {
-        Ok([9; 32])
+    pub(crate) async fn credential_key(&self) -> Result<CredentialKey, crate::problem::Problem> {
+        Ok(CredentialKey::new(&[9; 32]))
     }
 }
