@@ -27,6 +27,11 @@ const ZSTD_BODY: u8 = 1;
 /// Higher levels gain a few percent on bodies of this size, and take longer.
 const LEVEL: i32 = 1;
 
+/// For a short body, the table of an entropy code takes most of the time, and saves about 60 bytes.
+/// This level builds none.
+const SHORT_LEVEL: i32 = -1;
+const SHORT_BELOW: usize = 768;
+
 /// A smaller body would save too few bytes to be worth the time.
 const COMPRESSED_FROM: usize = 256;
 
@@ -88,7 +93,8 @@ fn compress(body: &[u8]) -> Option<Vec<u8>> {
     }
     // zstd fails when the output does not fit.
     let mut compressed = Vec::with_capacity(body.len() - 1);
-    COMPRESSOR.with_borrow_mut(|zstd| zstd.compress(&mut compressed, body, LEVEL)).ok()?;
+    let level = if body.len() < SHORT_BELOW { SHORT_LEVEL } else { LEVEL };
+    COMPRESSOR.with_borrow_mut(|zstd| zstd.compress(&mut compressed, body, level)).ok()?;
     Some(compressed)
 }
 
