@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Component, Path};
 
+use diffy::{DiffOptions, Line, PatchFormatter};
 use protocol::Millis;
-use similar::{Algorithm, DiffTag, TextDiff, capture_diff_slices};
 use toml_edit::DocumentMut;
 
 use super::merge::merge;
@@ -65,9 +65,16 @@ impl Patch {
 
         let changed = mark.to_owned() + &changed;
         let name = name_in_diff(file);
-        let lines = TextDiff::from_lines(original, changed.as_str());
-        let diff =
-            lines.unified_diff().header(&format!("a/{name}"), &format!("b/{name}")).to_string();
+        let mut options = DiffOptions::new();
+        options.set_original_filename(format!("a/{name}"));
+        options.set_modified_filename(format!("b/{name}"));
+        let diff = match changed == original {
+            true => String::new(),
+            false => {
+                let format = PatchFormatter::new().suppress_blank_empty(false);
+                format.fmt_patch(&options.create_patch(original, &changed)).to_string()
+            }
+        };
         Ok(Self { diff, left_out })
     }
 }
@@ -117,19 +124,26 @@ fn without_timeouts(text: &str) -> Option<toml::Table> {
 /// The editor writes line feeds only. A line that is unchanged must keep its end, or it would show
 /// in the diff, and a new line gets that of the file's first.
 fn with_line_ends_of(original: &str, changed: &str) -> String {
-    let ended = Vec::from_iter(original.split_inclusive('\n'));
-    let line_end = if ended.first().is_some_and(|it| it.ends_with("\r\n")) { "\r\n" } else { "\n" };
-    let before = Vec::from_iter(original.lines());
-    let after = Vec::from_iter(changed.lines());
+    let is_crlf = original.split_inclusive('\n').next().is_some_and(|it| it.ends_with("\r\n"));
+    let line_end = if is_crlf { "\r\n" } else { "\n" };
+    let [before, after] = [original, changed]
+        .map(|text| String::from_iter(text.lines().flat_map(|line| [line, "\n"])));
+    let patch = DiffOptions::new().set_context_len(before.len()).create_patch(&before, &after);
+    let Some(whole) = patch.hunks().first() else { return original.to_owned() };
 
+    let mut ended = original.split_inclusive('\n');
     let mut text = String::new();
-    for operation in capture_diff_slices(Algorithm::Myers, &before, &after) {
-        let (tag, old, new) = operation.as_tag_tuple();
-        for line in if tag == DiffTag::Equal { &ended[old] } else { &after[new] } {
-            text += line;
-            if !line.ends_with('\n') {
-                text += line_end;
+    for line in whole.lines() {
+        match line {
+            Line::Context(_) => text += ended.next().unwrap_or_default(),
+            Line::Insert(line) => text += line.trim_end_matches('\n'),
+            Line::Delete(_) => {
+                ended.next();
+                continue;
             }
+        }
+        if matches!(line, Line::Insert(_)) || !text.ends_with('\n') {
+            text += line_end;
         }
     }
     text
