@@ -163,11 +163,13 @@ fn links_in_code_and_alerts_resolve() {
 
 /// Other pages state the present, so that nobody has to know the project's history to read them.
 #[test]
-fn only_the_changelog_and_the_upgrade_page_name_an_old_release() {
+fn only_the_changelog_and_the_upgrade_pages_name_an_old_release() {
     let changelog = read("CHANGELOG.md");
     let old_releases: Vec<_> =
         between(&changelog, "\n## ", "\n").skip(1).chain(["0.1.0"]).collect();
-    let exempt = ["CHANGELOG.md", "docs/operations/upgrade.md"].map(|page| root().join(page));
+    let exempt =
+        ["CHANGELOG.md", "docs/operations/upgrade.md", "docs/operations/older-releases.md"]
+            .map(|page| root().join(page));
     let dirs = ["sdk", "examples", "bench", "scripts", "packaging"];
     let others = dirs.iter().flat_map(|dir| shipped_files(&root().join(dir)));
     let readmes = others.filter(|file| file.ends_with("README.md"));
