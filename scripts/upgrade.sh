@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Upgrades a cluster on loopback under load: node by node, then a gateway without a node. Fails if a claim fails, an earlier response
-# is not replayed, replicas differ, or the feature version is activated too early or not at all.
+# Upgrades a cluster on loopback under load, goes back while the feature version is held, and upgrades it for good. Fails if a claim
+# fails, an earlier response is not replayed, replicas differ, or the feature version is activated too early or not at all.
 #
 # usage: scripts/upgrade.sh --from OLD [--to NEW] [--seconds N]
 #   --from OLD       the program that runs before: the previous release, or this one
@@ -86,10 +86,12 @@ compare_replicas() {
     done
     fail "the replicas of shard $1 do not reach the same position"
 }
+step=0
 verify() {
+    step=$((step + 1))
     ONCEGATE_TOKEN=$(<"$dir/admin.token") "$new" cluster status --api "$(api 1)" | grep '^feature'
-    [[ $(ask "step-$1") == "0 0 0 0" ]] || fail "a new request was replayed"
-    for key in before $(seq -f step-%g "$1"); do
+    [[ $(ask "step-$step") == "0 0 0 0" ]] || fail "a new request was replayed"
+    for key in before $(seq -f step-%g "$step"); do
         [[ $(ask "$key") == "1 1 1 1" ]] || fail "the response to $key is not replayed"
     done
     for shard in {0..15}; do compare_replicas "$shard"; done
@@ -103,11 +105,32 @@ start_gateway "$old"
 gateway_ready
 initial=$(feature_version active)
 [[ $(ask before) == "0 0 0 0" ]] || { echo "the old program does not run as it should" >&2 && exit 1; }
-for node in 1 2 3; do
-    echo "-- upgrading node $node, with claims at the others"
-    replace "$node" "$new"
-    verify "$node"
-done
+# Gives every node this program, with claims at the others.
+roll() { # PROGRAM NAME
+    for node in 1 2 3; do
+        echo "-- node $node goes to the $2 program, with claims at the others"
+        replace "$node" "$1"
+        verify
+    done
+}
+
+# Only the previous release's version has a way back.
+if ((initial == 21)); then
+    export ONCEGATE_HOLD_FEATURE_VERSION=$initial
+    roll "$new" new
+    start_gateway "$new"
+    gateway_ready
+    sleep 10
+    verify
+    [[ $(feature_version active) == "$initial" ]] || fail "the feature version was raised although it was held"
+
+    start_gateway "$old"
+    gateway_ready
+    roll "$old" old
+    unset ONCEGATE_HOLD_FEATURE_VERSION
+fi
+
+roll "$new" new
 sleep 10
 [[ $(feature_version active) == "$initial" ]] || fail "the feature version was raised while an old gateway was connected"
 
@@ -116,12 +139,12 @@ start_gateway "$new"
 gateway_ready
 "$new" bench claims --api-key "$(<"$dir/api.key")" --api "$(api 1),$(api 2),$(api 3)" --connections 8 --seconds 15 --warm-up 0
 [[ $(feature_version active) == "$(feature_version supported)" ]] || fail "the feature version was not raised"
-verify 4
+verify
 
 echo "-- renaming the records of both releases"
 printf '[defaults]\nisolate = "credential"\n' | cat "$dir/policy.toml" - >"$dir/renamed.toml"
 ONCEGATE_TOKEN=$(<"$dir/admin.token") "$new" policy apply "$dir/renamed.toml" --api "$(api 1)"
-verify 5
+verify
 if [[ $(feature_version active) != "$initial" ]]; then
     start_gateway "$old"
     ! gateway_ready || fail "an old gateway was admitted after the upgrade"

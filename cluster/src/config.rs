@@ -186,6 +186,9 @@ pub struct NodeConfig {
     /// Keeps a new cluster from granting claims until this node's
     /// [continuous backup](crate::backup::run_continuously) has found its location empty.
     pub checks_backup: bool,
+    /// Keeps the [feature version](crate::features) from rising above this one, unless it already
+    /// has or the cluster is new.
+    pub held_version: Option<u16>,
 }
 
 impl NodeConfig {
@@ -216,6 +219,7 @@ impl NodeConfig {
             confined_homes: BTreeSet::new(),
             tracks_changes: false,
             checks_backup: false,
+            held_version: None,
         }
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! The meta group stores the active version, and its leader raises it once every node and every
 //! connected gateway supports a higher one. It never decreases. From then on, older processes are
-//! refused at the handshake.
+//! refused at the handshake. Until then, every process writes only what the previous release reads,
+//! so it can return to that release. A node can *hold* the version to keep that way open.
 //!
 //! A release runs only the versions from [`OLDEST`] to [`SUPPORTED`], which are its *window*. Its
 //! data can still be older: a new cluster starts at [`BASELINE`], and a stopped one may have any
@@ -95,6 +96,9 @@ pub const UNIQUE_REFERENCES: u16 = 20;
 /// Adds claims that keep another credential from the key of a released request.
 pub const CALLER_TAGS: u16 = 21;
 
+/// Until a later version is active, every process can return to the previous release.
+pub const REVERSIBLE: u16 = CALLER_TAGS;
+
 /// Adds `{random}` in the URL of a lookup, and details that mark a reference such as `1003.0`.
 pub const SAFER_MISSES: u16 = 22;
 
@@ -146,7 +150,6 @@ impl ActiveVersion {
 
 /// The progress of an upgrade, as one process sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FeatureStatus {
     /// The active version.
     pub active: u16,
@@ -155,12 +158,14 @@ pub struct FeatureStatus {
     pub nodes: BTreeMap<NodeId, u16>,
     /// The newest version, up to [`SUPPORTED`], that all connected gateways support.
     pub gateways: u16,
+    /// The nodes that support a newer version, and the one at which each holds the cluster.
+    pub holds: BTreeMap<NodeId, u16>,
 }
 
 impl FeatureStatus {
-    /// The newest version that every member supports.
+    /// The newest version that every member supports, and that no node holds back.
     pub(crate) fn common(&self) -> u16 {
-        self.common_to_nodes().min(self.gateways)
+        self.holds.values().copied().fold(self.common_to_nodes().min(self.gateways), u16::min)
     }
 
     /// The newest version that every node supports.
@@ -179,6 +184,11 @@ impl FeatureStatus {
 impl Default for FeatureStatus {
     /// A cluster with no upgrade in progress.
     fn default() -> Self {
-        Self { active: SUPPORTED, nodes: BTreeMap::new(), gateways: SUPPORTED }
+        Self {
+            active: SUPPORTED,
+            nodes: BTreeMap::new(),
+            gateways: SUPPORTED,
+            holds: BTreeMap::new(),
+        }
     }
 }

@@ -167,12 +167,15 @@ pub(crate) struct RouterParts {
     pub(crate) meta_group: Option<Replica>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) guard: Arc<ClockGuard>,
+    /// As [`crate::NodeConfig::held_version`].
+    pub(crate) held_version: Option<u16>,
 }
 
 impl Router {
     /// A router of a process that has no replicas of shards yet.
     pub(crate) fn new(parts: RouterParts) -> Self {
-        let RouterParts { own, seeds, configured, shards, meta_group, transport, guard } = parts;
+        let RouterParts { own, seeds, configured, shards, meta_group, transport, guard, .. } =
+            parts;
         let metadata = watch::Sender::<Arc<Meta>>::default();
         let table = RwLock::new(SlotTable::new(&initial_sets(shards, &[]), shards));
         let router = Self {
@@ -189,7 +192,7 @@ impl Router {
             first_look: FirstLook::default(),
             updating_peers: Mutex::default(),
             to_download: watch::Sender::default(),
-            features: FeatureTable::default(),
+            features: FeatureTable::new(parts.held_version),
             capacity: Arc::default(),
             newest: Mutex::default(),
             eligibilities: EligibilityTable::default(),

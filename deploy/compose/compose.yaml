@@ -12,6 +12,7 @@ x-environment: &environment
   UPSTREAM: ${UPSTREAM:-http://api:9999}
   # setup.sh sets this for a new cluster. Clusters from before that setting have 16.
   SHARDS: ${SHARDS:-16}
+  ONCEGATE_HOLD_FEATURE_VERSION: ${HOLD_FEATURE_VERSION:-}
   # A restore downloads its backup here, because /tmp is read-only.
   TMPDIR: /var/lib/oncegate
 

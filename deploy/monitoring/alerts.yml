@@ -68,8 +68,9 @@ groups:
           summary: 'Most requests of {{ or $labels.operation "unlisted routes" }} fail'
           runbook_url: docs/operations/runbook.md#oncegatemoneyfailing
 
+      # A node that is cut off sees its own failures, and none of the others' successes.
       - alert: OncegateMoneyStopped
-        expr: max by (namespace, job, operation) (oncegate_money_stopped) > 0
+        expr: avg by (namespace, job, operation) (oncegate_money_stopped) > 0.5
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -98,7 +99,9 @@ groups:
       - alert: OncegateUpstreamLost
         expr: |
           max by (namespace, job, instance, service) (oncegate_gateway_upstream_available{role="ordinary"}) == 0
-          unless time() - max by (namespace, job, instance, service) (oncegate_gateway_upstream_seen_down_timestamp_seconds) > 300
+          unless min by (namespace, job, instance, service) (
+            timestamp(oncegate_gateway_upstream_seen_down_timestamp_seconds) - oncegate_gateway_upstream_seen_down_timestamp_seconds
+          ) > 30
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -384,6 +387,14 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} has jumped"
           runbook_url: docs/operations/runbook.md#oncegateclockjumped
+
+      - alert: OncegateFixesWaiting
+        expr: min by (namespace, job) (oncegate_feature_version_waiting) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The upgrade is unfinished, and its safety fixes wait for the feature version
+          runbook_url: docs/operations/runbook.md#oncegatefixeswaiting
 
       - alert: OncegatePolicyDegraded
         expr: oncegate_policy_degraded == 1

@@ -820,6 +820,8 @@ tests:
         values: 0x4 1x4 0x10
       - series: oncegate_money_stopped{job="j", instance="b", operation="pay"}
         values: 0x5 1x3 0x10
+      - series: oncegate_money_stopped{job="j", instance="cut-off", operation="pay"}
+        values: 1x20
     alert_rule_test:
       - alertname: OncegateMoneyStopped
         eval_time: 7m
@@ -980,3 +982,18 @@ tests:
             exp_annotations:
               summary: A quota refuses new keys
               runbook_url: docs/operations/runbook.md#oncegatequotareached
+
+  - interval: 1m
+    input_series:
+      - series: oncegate_feature_version_waiting{job="held", node="1"}
+        values: 1x20
+      - series: oncegate_feature_version_waiting{job="rolling", node="1"}
+        values: 1x9 0x10
+    alert_rule_test:
+      - alertname: OncegateFixesWaiting
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: held }
+            exp_annotations:
+              summary: The upgrade is unfinished, and its safety fixes wait for the feature version
+              runbook_url: docs/operations/runbook.md#oncegatefixeswaiting

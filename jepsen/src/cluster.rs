@@ -76,6 +76,8 @@ pub struct Cluster {
     pub(crate) flags: BTreeMap<u8, Vec<String>>,
     /// `ONCEGATE_SECRET`, for the processes and commands that start from now on.
     pub(crate) secret: Option<String>,
+    /// `ONCEGATE_HOLD_FEATURE_VERSION`, likewise.
+    pub(crate) held_version: Option<u64>,
     endpoints: Endpoints,
     environment: Vec<(String, String)>,
     namespaces: bool,
@@ -114,6 +116,7 @@ impl Cluster {
             doors,
             flags: BTreeMap::new(),
             secret: None,
+            held_version: None,
             endpoints: Arc::new(endpoints),
             environment: setup.environment,
             namespaces,
@@ -205,6 +208,7 @@ impl Cluster {
             command.arg("--policy").arg(file("policy.toml"));
             command.args(self.bug.iter().flat_map(|bug| ["--failpoint", bug]));
         }
+        command.envs(self.held_version.map(|it| ("ONCEGATE_HOLD_FEATURE_VERSION", it.to_string())));
         for (name, value) in &self.environment {
             command.env(name, value.replace("{N}", &node.to_string()));
         }

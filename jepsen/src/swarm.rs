@@ -35,6 +35,7 @@ mod spelling;
 mod tokens;
 mod traffic;
 mod trial;
+mod upgrade;
 mod wire;
 mod world;
 

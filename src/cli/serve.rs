@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use cluster::features::REVERSIBLE;
 use cluster::meta::{Meta, PolicyDocument, Survive};
 use cluster::{Client, NodeConfig};
 use tokio::sync::watch;
@@ -48,6 +49,9 @@ use crate::telemetry::{self, LogFormat};
 
 /// The delay before warning about a missing policy. A new cluster needs a moment to commit one.
 const POLICY_WAIT: Duration = Duration::from_secs(10);
+
+/// Keeps the feature version from rising.
+const HOLD: &str = "ONCEGATE_HOLD_FEATURE_VERSION";
 
 /// The process file in the default command of the container image.
 const IMAGE_CONFIG: &str = "/etc/oncegate/oncegate.toml";
@@ -171,6 +175,19 @@ pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
         .map_err(|error| ownership::explain(error, &node.data_dir))
 }
 
+/// This is no setting, because the previous release would refuse a file that has it.
+fn held_version() -> Result<Option<u16>, CliError> {
+    let Some(value) = variable(HOLD) else { return Ok(None) };
+    // Any other number would let the version rise, and the upgrade could not be undone.
+    match value.to_str().and_then(|text| text.trim().parse().ok()) {
+        Some(REVERSIBLE) => Ok(Some(REVERSIBLE)),
+        _ => Err(CliError::Message(format!(
+            "{HOLD} must be {REVERSIBLE}, the feature version of the previous release, but it is \
+             {value:?}"
+        ))),
+    }
+}
+
 fn run_node(setup: Setup, startup: Startup, idles_when_removed: bool) -> Result<(), CliError> {
     let Setup { process, first, folder, peers, api, gateway, edits } = setup;
     backup_key::require(&process)?;
@@ -203,6 +220,7 @@ fn run_node(setup: Setup, startup: Startup, idles_when_removed: bool) -> Result<
         block_cache_bytes: block_cache.map(|size| size.as_u64()),
         tracks_changes: process.runtime.backup.is_some(),
         checks_backup: process.runtime.backup.is_some(),
+        held_version: held_version()?,
     };
     // Unprotected gateway traffic leaves the engines idle, so it may use their cores too.
     let reserved = match gateway {

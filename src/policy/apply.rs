@@ -20,7 +20,7 @@ use super::census::{Census, Raise};
 use super::document::{is_staged, pin_meaning, place};
 use super::plan::Plan;
 use super::progress::NamingProgress;
-use super::upgrade::refuse_newer_settings;
+use super::upgrade::{refuse_new_sharing, refuse_newer_settings};
 use super::{drain, revival, sets, since_backup, suspensions};
 use crate::audit::AuditError;
 use crate::config::{ConfigError, Diagnostic, HomePlacement, Policy};
@@ -166,8 +166,8 @@ pub(crate) enum ApplyError {
     ShardUnavailable(SubmitError),
     /// Some members would ignore the whole policy because of this setting.
     #[error(
-        "the setting {0} requires cluster feature version {1}; upgrade every node and gateway, or \
-         apply the policy without it"
+        "the setting {0} requires cluster feature version {1}; upgrade every node and gateway and \
+         end any hold of that version, or apply the policy without it"
     )]
     SettingPending(String, u16),
     /// The policy adds `resume_for`, and this process has no key.
@@ -263,6 +263,7 @@ pub(crate) async fn apply(
     }
     if let Some(next) = &plan.next {
         refuse_newer_settings(backend, &next.text, &plan.policy).await?;
+        refuse_new_sharing(backend, &plan.policy, metadata.policy.as_ref()).await?;
     }
     require_request_key(backend, &plan.policy, metadata.policy.as_ref())?;
     let sets = match backend.client() {

@@ -1,14 +1,16 @@
 //! Restricts policy changes while some members run the previous release.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use cluster::features::{REQUEST_CONTEXT, SAFER_MISSES, SUPPORTED, UNIQUE_REFERENCES};
+use cluster::meta::PolicyDocument;
 
 use super::apply::ApplyError;
 use super::barrier::{PAUSE, STEP};
 use super::settings;
-use crate::config::OperationSettings;
+use crate::config::{Callers, OperationSettings, Policy};
 use crate::net::offload;
 use crate::schemes::ClusterPolicy;
 use crate::store::Store;
@@ -32,6 +34,34 @@ pub(super) async fn refuse_newer_settings(
         return Err(ApplyError::SettingPending(name.to_owned(), since));
     }
     Ok(())
+}
+
+/// Refuses a policy that begins to share keys between guests and the users of forward auth. The
+/// previous release accepts it, and would replay one user's response to another.
+pub(super) async fn refuse_new_sharing(
+    backend: &Store,
+    policy: &Policy,
+    active: Option<&PolicyDocument>,
+) -> Result<(), ApplyError> {
+    if backend.supports(SAFER_MISSES) {
+        return Ok(());
+    }
+    let sharing = |policy: &Policy| {
+        let shares = |it: &Callers| it.shares_keys && policy.auth.needs_shared_keys(it);
+        let operations = policy.with_unlisted().filter(|it| shares(&it.callers));
+        BTreeSet::from_iter(operations.map(|operation| operation.name.clone()))
+    };
+    let wanted = sharing(policy);
+    let is_kept = |active| {
+        super::read(active, "".as_ref())
+            .is_ok_and(|(active, _)| wanted.is_subset(&sharing(&active)))
+    };
+    if wanted.is_empty() || active.is_some_and(is_kept) || has_feature(backend, SAFER_MISSES).await
+    {
+        return Ok(());
+    }
+    let setting = "isolate = \"tenant\" for guests beside forward auth";
+    Err(ApplyError::SettingPending(setting.to_owned(), SAFER_MISSES))
 }
 
 /// What needs a later feature version than its setting does, with that version.
@@ -89,7 +119,6 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::config::Policy;
 
     #[test]
     fn only_a_lookup_with_a_random_value_waits_for_its_feature_version() {

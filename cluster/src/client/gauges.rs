@@ -13,6 +13,7 @@ use self::indeterminate_log::IndeterminateLog;
 use self::network::NetworkGauges;
 use crate::client::Client;
 use crate::control::report::Readiness;
+use crate::features::SUPPORTED;
 use crate::health::IndeterminateSummary;
 use crate::meta::{SetState, ShardSet};
 use crate::router::Router;
@@ -30,6 +31,7 @@ pub(crate) async fn run(client: Client) {
     loop {
         sample_availability(&client, &node);
         sample_leaders(router, &node);
+        set(names::VERSION_WAITING, &node, (router.features.active() < SUPPORTED).into());
         sample_clock(router, &node, &mut has_step);
         sample_lag(router, &node, &mut lag);
         network.sample_if_due(&client, &node);

@@ -74,6 +74,7 @@ impl Remote {
             meta_group: None,
             transport: transport.clone(),
             guard,
+            held_version: None,
         }));
         service.metadata.get_or_init(|| router.meta());
         let mut tasks = JoinSet::new();

@@ -48,7 +48,7 @@ pub(super) async fn run(inner: Arc<Inner>) {
         let metadata = router.metadata();
         let status = router.feature_status(&metadata);
 
-        // A cluster that is being created has no gateways to wait for.
+        // A cluster that is being created has no gateways to wait for, and no release to return to.
         let is_new = metadata.version == 0;
         let common = if is_new { status.common_to_nodes() } else { status.common() };
         if common != candidate {

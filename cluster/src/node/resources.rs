@@ -148,6 +148,7 @@ impl ReplicaFactory {
             meta_group: Some(meta_group.clone()),
             transport: self.transport.clone(),
             guard: self.guard.clone(),
+            held_version: config.held_version,
         })
     }
 

@@ -23,7 +23,7 @@ const GATEWAY_TTL: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct FeatureReport {
     active: u16,
-    /// The newest version that both the node and the caller support.
+    /// The newest version that both the node and the caller support, or the one that it holds.
     supported: u16,
     /// The newest version that all gateways connected to the node support.
     gateways: u16,
@@ -32,18 +32,24 @@ pub(super) struct FeatureReport {
 #[derive(Default)]
 pub(crate) struct FeatureTable {
     pub(crate) active: ActiveVersion,
+    /// This node keeps the version from rising above that one, unless it already has.
+    hold: Option<u16>,
     peers: Mutex<Peers>,
 }
 
 #[derive(Default)]
 struct Peers {
-    /// The responses to the last poll.
-    reports: BTreeMap<NodeId, FeatureReport>,
+    /// The responses to the last poll, each with the version of its node's handshake.
+    reports: BTreeMap<NodeId, (FeatureReport, u16)>,
     /// When a gateway of each version last polled this node.
     gateways: BTreeMap<u16, Instant>,
 }
 
 impl FeatureTable {
+    pub(super) fn new(hold: Option<u16>) -> Self {
+        Self { hold, ..Self::default() }
+    }
+
     /// The active feature version. It may lag behind the meta group, but is never ahead of it.
     pub(crate) fn active(&self) -> u16 {
         self.active.get()
@@ -79,7 +85,8 @@ impl FeatureTable {
     /// The response to [`Opcode::Features`].
     pub(crate) fn report(&self, caller: Caller) -> Bytes {
         let (active, gateways) = (self.active(), self.lock().oldest_gateway());
-        let report = FeatureReport { active, supported: caller.version, gateways };
+        let report =
+            FeatureReport { active, supported: self.offer().min(caller.version), gateways };
         codec::encode(codec::FEATURE_REPORT, &report).into()
     }
 
@@ -90,17 +97,24 @@ impl FeatureTable {
         members: impl Iterator<Item = NodeId>,
     ) -> FeatureStatus {
         let (active, peers) = (self.active(), self.lock());
-        let supported = |node| match peers.reports.get(&node) {
-            _ if node == own => SUPPORTED,
-            Some(report) => report.supported.max(active),
-            None => active,
-        };
-        let gateways = peers.reports.values().map(|report| report.gateways);
-        FeatureStatus {
-            active,
-            nodes: members.map(|node| (node, supported(node))).collect(),
-            gateways: gateways.fold(peers.oldest_gateway(), u16::min).max(active),
+        let gateways = peers.reports.values().map(|(report, _)| report.gateways);
+        let gateways = gateways.fold(peers.oldest_gateway(), u16::min).max(active);
+        let mut status = FeatureStatus { active, gateways, ..FeatureStatus::default() };
+        for node in members {
+            let (offered, supported) = match peers.reports.get(&node) {
+                _ if node == own => (self.offer(), SUPPORTED),
+                Some((report, shared)) => (report.supported.max(active), active.max(*shared)),
+                None => (active, active),
+            };
+            status.nodes.insert(node, supported);
+            status.holds.extend((offered < supported).then_some((node, offered)));
         }
+        status
+    }
+
+    /// The newest version to which this process agrees.
+    fn offer(&self) -> u16 {
+        self.hold.filter(|held| *held >= self.active()).unwrap_or(SUPPORTED).min(SUPPORTED)
     }
 
     /// Whether `node` has answered the last poll.
@@ -116,7 +130,7 @@ impl FeatureTable {
             let response = transport.call(peer, request, AGE_MAX).await.ok()?;
             let report: FeatureReport = codec::decode(codec::FEATURE_REPORT, &response).ok()?;
             self.advance(report.active);
-            Some((peer, report))
+            Some((peer, (report, transport.version_with(peer).unwrap_or(report.supported))))
         };
         while self.active() < SUPPORTED {
             let reports = join_all(transport.connected().into_iter().map(fetch)).await;
@@ -153,7 +167,7 @@ mod tests {
             [(BASELINE, SUPPORTED), (SUPPORTED, BASELINE), (SUPPORTED, SUPPORTED)]
         {
             let report = FeatureReport { active: BASELINE, supported, gateways };
-            table.lock().reports.insert(NodeId(2), report);
+            table.lock().reports.insert(NodeId(2), (report, supported));
             assert_eq!(status().common(), supported.min(gateways));
         }
         let node = NodeId::of_gateway(7);
@@ -167,7 +181,7 @@ mod tests {
         let status = || table.status(NodeId(1), [1, 2, 3].map(NodeId).into_iter());
         let report = |node, supported| {
             let report = FeatureReport { active: BASELINE, supported, gateways: supported };
-            table.lock().reports.insert(NodeId(node), report);
+            table.lock().reports.insert(NodeId(node), (report, supported));
         };
         report(2, SUPPORTED - 1);
         for version in BASELINE..=SUPPORTED {
@@ -179,6 +193,31 @@ mod tests {
         assert_eq!(table.admit(SUPPORTED - 1), Ok(()));
         report(2, SUPPORTED);
         assert_eq!(status().common(), SUPPORTED);
+    }
+
+    #[test]
+    fn any_one_node_holds_the_version_until_it_has_risen() {
+        let held = SUPPORTED - 2;
+        let (holder, other) = (FeatureTable::new(Some(held)), FeatureTable::default());
+        let status =
+            |table: &FeatureTable, own| table.status(NodeId(own), [1, 2].map(NodeId).into_iter());
+        let exchange = || {
+            let caller =
+                Caller { node: NodeId(9), connection: 1, version: SUPPORTED, suspect: None };
+            for (from, id, to) in [(&holder, 1, &other), (&other, 2, &holder)] {
+                let report = codec::decode(codec::FEATURE_REPORT, &from.report(caller)).unwrap();
+                to.lock().reports.insert(NodeId(id), (report, SUPPORTED));
+            }
+        };
+
+        exchange();
+        for status in [status(&holder, 1), status(&other, 2)] {
+            assert_eq!(status.holds, [(NodeId(1), held)].into());
+            assert_eq!((status.common(), status.common_to_nodes()), (held, SUPPORTED));
+        }
+        holder.advance(held + 1);
+        exchange();
+        assert_eq!(status(&other, 2).common(), SUPPORTED);
     }
 
     #[test]

@@ -12,6 +12,7 @@ pub(crate) const SHARDS: &str = "oncegate_shards";
 pub(crate) const WITHOUT_QUORUM: &str = "oncegate_shards_without_quorum";
 pub(crate) const UNDER_REPLICATED: &str = "oncegate_shards_under_replicated";
 pub(crate) const DRAINING_SHARDS: &str = "oncegate_shards_draining";
+pub(crate) const VERSION_WAITING: &str = "oncegate_feature_version_waiting";
 pub(crate) const PEERS: &str = "oncegate_peers";
 pub(crate) const ROUND_TRIP: &str = "oncegate_region_round_trip_seconds";
 pub(crate) const TROUBLED_LINKS: &str = "oncegate_links_troubled";

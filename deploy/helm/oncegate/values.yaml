@@ -66,6 +66,9 @@ nodes:
     requests: { cpu: "1", memory: 1Gi }
   nodeSelector: {}
   tolerations: []
+  # Set this to 21 with the upgrade from 0.13.0, to keep the way back open. Safety
+  # fixes wait until it is 0 again.
+  holdFeatureVersion: 0
   # TOML tables appended to the process file.
   extraConfig: ""
 

@@ -116,7 +116,8 @@ pub(super) enum Action {
     Resolve,
     /// Leave shadow mode, in which a run with this step starts
     Enforce,
-    /// Upgrade from the previous release, on which a run with this step starts
+    /// Upgrade from the previous release, on which a run with this step starts. A run with an even
+    /// seed first tries the new release and goes back
     Upgrade,
     /// Rename every operation
     Rename,

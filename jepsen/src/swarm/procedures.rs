@@ -23,9 +23,6 @@ use crate::policy::digest;
 /// Part of the name of the flag that gives up live keys.
 const GIVES_UP: &str = "abandon";
 
-/// The feature version that merges the spellings of a path.
-const CANONICAL_PATHS: u64 = 9;
-
 impl World {
     /// Applies a policy, and waits until every process serves it.
     pub(super) async fn apply(&mut self, next: Policy) -> Result<(), String> {
@@ -203,42 +200,6 @@ impl World {
         self.context.cluster.reap(old);
         self.context.cluster.want(id, true);
         self.start().await
-    }
-
-    pub(super) async fn upgrade(&mut self) -> Result<(), String> {
-        self.heal().await?;
-        self.back_up().await?;
-        let naming = self.insist("policy", None).await?["naming"].take();
-        let old_version = self.insist("cluster", None).await?["feature_version"]["active"].as_u64();
-        self.context.cluster.binary = self.programs.binary.canonicalize().map_err(text)?;
-        for id in self.context.cluster.wanted() {
-            self.restart(id).await?;
-            if id == 2 {
-                self.send_new("between two releases").await;
-            }
-        }
-        let is_active = |status: &Value| {
-            status["feature_version"]["active"] == status["feature_version"]["supported"]
-        };
-        self.watch("cluster", "the new feature version", is_active).await?;
-        if old_version < Some(CANONICAL_PATHS) {
-            self.await_merged_spellings(naming).await?;
-        }
-
-        let mut next = self.policy.clone();
-        next.old_release = false;
-        self.apply(next).await
-    }
-
-    async fn await_merged_spellings(&mut self, naming: Value) -> Result<(), String> {
-        self.send_new("before spellings are merged").await;
-        self.watch("policy", "merged spellings", |it| it["naming"] != naming).await?;
-        // Until a process has loaded that naming, it passes a respelled request without a key
-        // header. Nothing reports when it has, but a process that starts waits for it.
-        for id in self.context.cluster.wanted() {
-            self.restart(id).await?;
-        }
-        Ok(())
     }
 
     /// Fails over to a standby that lacks the latest requests, and accepts it.

@@ -158,7 +158,7 @@ impl World {
         Ok(())
     }
 
-    async fn inject(&mut self, fault: Fault) {
+    pub(super) async fn inject(&mut self, fault: Fault) {
         let mut healing = Healing::default();
         let result = nemesis::inject(&mut self.context, fault, FAULT_SPAN, &mut healing).await;
         self.application.note(format!("{fault}: {result:?}"));

@@ -166,6 +166,9 @@ pub(crate) struct FeatureVersionView {
     pub(crate) supported: u16,
     /// The members that are older or unreachable, while `active` is below `supported`.
     pub(crate) waiting_for: Vec<String>,
+    /// The nodes whose `ONCEGATE_HOLD_FEATURE_VERSION` keeps `active` from rising.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) held_by: Vec<u64>,
 }
 
 /// The body of `transfer`.
@@ -370,6 +373,7 @@ fn view<'a>(
             active: features.active,
             supported: SUPPORTED,
             waiting_for: features.waiting_for(),
+            held_by: features.holds.keys().map(|node| node.0).collect(),
         }),
         shard_sets: Vec::new(),
         healing: None,

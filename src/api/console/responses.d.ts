@@ -155,6 +155,7 @@ type ClusterView = {
   resources?: Array<ResourceView>;
   shard_sets?: Array<ShardSetView>;
   shards: Array<ShardView>;
+  stopped_payments?: Array<StoppedPaymentsView>;
   storage?: StorageView | null;
 };
 
@@ -217,6 +218,7 @@ type FailedCheckView = {
 
 type FeatureVersionView = {
   active: number;
+  held_by?: Array<number>;
   supported: number;
   waiting_for: Array<string>;
 };
@@ -266,6 +268,8 @@ type LookupVerdict = {
 
 type LostUpstreamView = {
   failed_check?: FailedCheckView | null;
+  last_seen_at?: string | null;
+  outdated?: boolean;
   process: string;
   region?: string | null;
   service: string;
@@ -351,8 +355,10 @@ type OperationStats = {
   execution_p99_ms?: number | null;
   held_p99_ms?: number | null;
   lease_ms?: number | null;
+  passed_errors: number;
   requests: Record<string, number>;
   shadow: Record<string, number>;
+  stopped: boolean;
   unprotected: number;
 };
 
@@ -637,6 +643,7 @@ type Stats = {
   nodes: Record<string, NodeStats>;
   now: string;
   operations: Record<string, OperationStats>;
+  operations_complete: boolean;
   processes: Array<ReportingProcess>;
   samples: Array<TrafficSample>;
   upstreams: Array<UpstreamStats>;
@@ -683,6 +690,14 @@ type StepView = {
   result?: string | null;
   start?: string | null;
   state: string;
+};
+
+type StoppedPaymentsView = {
+  last_failure_at: string;
+  operation: string;
+  reasons: Array<string>;
+  route: string;
+  since: string;
 };
 
 type StorageView = {
@@ -745,4 +760,5 @@ type UpstreamStats = {
   replica: string;
   service: string;
   unhealthy: number;
+  untried: number;
 };

@@ -169,12 +169,19 @@ fn quarantine_notice(quarantine: &QuarantineView<'_>) -> String {
 
 /// The feature version and what an upgrade is waiting for.
 fn feature_version(version: &FeatureVersionView) -> String {
-    let FeatureVersionView { active, supported, waiting_for } = version;
-    if waiting_for.is_empty() {
-        return format!("feature version {active}\n");
+    let FeatureVersionView { active, supported, waiting_for, held_by } = version;
+    let mut lines = format!("feature version {active}");
+    if !waiting_for.is_empty() {
+        lines += &format!("; version {supported} is waiting for {}", waiting_for.join(", "));
     }
-    let waiting = waiting_for.join(", ");
-    format!("feature version {active}; version {supported} is waiting for {waiting}\n")
+    if !held_by.is_empty() {
+        lines += &format!(
+            "\nSAFETY FIXES ARE WAITING: ONCEGATE_HOLD_FEATURE_VERSION is set on node {}, so you \
+             can still go back. Restart without it to finish the upgrade",
+            Vec::from_iter(held_by.iter().map(u64::to_string)).join(", node ")
+        );
+    }
+    lines + "\n"
 }
 
 fn or_dash(value: Option<impl ToString>) -> String {

@@ -198,9 +198,8 @@ fn guests_beside_forward_auth(root: &Section<'_>, policy: &Policy) {
         }
         let sharing = users.map_or_else(String::new, |tenant| {
             format!(
-                ". Or give the operation tenant = \"{tenant}\" and isolate = \"tenant\", but only \
-                 once every node and gateway runs 0.14.0 or later, because an earlier release then \
-                 replays one user's response to another"
+                ". Or give the operation tenant = \"{tenant}\" and isolate = \"tenant\", which \
+                 needs feature version 22"
             )
         });
         let message = format!(

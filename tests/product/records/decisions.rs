@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use super::on_call::{block, cli, release, start};
+use crate::recovery::released::held::start_held;
 use crate::support::cluster::{Cluster, Setup};
 use crate::support::console::{Admin, Scenario};
 use crate::support::http::Order;
@@ -19,6 +20,9 @@ use crate::support::upstream::Upstream;
 use crate::support::{run, until};
 
 const RESOLVE: &str = "records/resolve";
+
+/// Those of the released data directory.
+const HOMES: &str = "homes = [{ name = 'eu', shards = 1, prefer = 'eu-west' }]\n";
 
 /// What the lookup answers for each order. Any other order is pending.
 type Answers = Arc<Mutex<HashMap<&'static str, Value>>>;
@@ -115,6 +119,32 @@ fn hit_outlives_its_leader_and_later_misses_but_a_pending_answer_does_not() {
         let released = record(&cluster, 2, "charged").await;
         assert_eq!(released["state"], "released", "{released}");
         assert_eq!(released["history"].as_array().unwrap().len(), 1, "{released}");
+    });
+}
+
+#[test]
+fn hit_from_before_the_upgrade_outlives_later_misses() {
+    run(async {
+        let answers = Answers::default();
+        answers.lock().unwrap().insert("charged", true.into());
+        let upstream = Upstream::start().await;
+        let mut cluster = start_held(&upstream).await;
+        let policy = shop_policy(start_lookup(&answers).await);
+        let applied = cluster.apply(0, &format!("{HOMES}{policy}"), true).await;
+        assert_eq!(applied.status, 200, "{}", applied.text());
+        block(&cluster, order("/payments", "charged")).await;
+        let result = async |cluster: &Cluster| {
+            record(cluster, 0, "charged").await["reconciler"]["result"].take()
+        };
+        until("the hit is noted", async || result(&cluster).await == "ambiguous").await;
+
+        cluster.kill(0);
+        answers.lock().unwrap().insert("charged", false.into());
+        cluster.environment.clear();
+        cluster.start_under(None, 0, &[]);
+        cluster.ready().await;
+        until("it has missed", async || result(&cluster).await == "unproven").await;
+        assert_eq!(record(&cluster, 0, "charged").await["state"], "indeterminate");
     });
 }
 

@@ -2,6 +2,7 @@
 //!
 //! `scripts/release/fixtures.sh` writes the archives in `tests/fixtures`.
 
+pub(crate) mod held;
 mod three_nodes;
 
 use std::fs::{self, File};

@@ -48,6 +48,9 @@ spec:
             fieldRef: { fieldPath: metadata.name }
         {{- if $isNode }}
         - { name: ONCEGATE_FIRST_POLICY_ONLY, value: "true" }
+        {{- with $all.nodes.holdFeatureVersion }}
+        - { name: ONCEGATE_HOLD_FEATURE_VERSION, value: {{ quote . }} }
+        {{- end }}
         {{- else }}
         - { name: STATE_DIRECTORY, value: /var/lib/oncegate }
         {{- end }}

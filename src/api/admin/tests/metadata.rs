@@ -81,3 +81,26 @@ async fn a_newer_setting_is_rejected_until_every_member_is_upgraded() {
     served.backend.set_feature_version(SUPPORTED);
     assert_eq!(served.send("POST", "/v1/admin/policy", "ops", body).await.0, 200);
 }
+
+#[tokio::test]
+async fn guests_share_keys_with_forward_auth_only_once_nobody_can_go_back() {
+    let served = serve();
+    let separate = "[[tenant]]\nname = 'shop'\n[auth.forward]\nurl = 'http://127.0.0.1:1/me'\n\
+                    from = ['cookie:sid']\ntenant = 'shop'\ncaller = 'json:/id'\n";
+    let shared = format!(
+        "{separate}[[operation]]\nmatch = 'POST /a'\ntenant = 'shop'\nisolate = 'tenant'\n"
+    );
+    let check = async |active: &str, version| {
+        served.backend.tell(metadata(1, active, &[1]), metadata(1, active, &[1]));
+        served.backend.set_feature_version(version);
+        let body = json!({ "policy": format!("{shared}# edited"), "check": true });
+        served.send("POST", "/v1/admin/policy", "ops", body).await
+    };
+    let (status, response) = check(separate, 21).await;
+    assert_eq!(status, 409, "{response}");
+    assert!(response["detail"].as_str().unwrap().contains("beside forward auth"), "{response}");
+    for (active, version) in [(separate, SUPPORTED), (&shared, 21)] {
+        let (status, response) = check(active, version).await;
+        assert_eq!(status, 200, "{response}");
+    }
+}

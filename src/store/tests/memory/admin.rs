@@ -163,9 +163,7 @@ impl MemoryBackend {
     }
 
     pub(crate) fn features(&self) -> FeatureStatus {
-        let mut features = FeatureStatus::default();
-        features.active = self.with_shard(|it| it.feature_version);
-        features
+        FeatureStatus { active: self.with_shard(|it| it.feature_version), ..Default::default() }
     }
 
     pub(crate) fn meta(&self) -> watch::Receiver<Arc<Meta>> {

@@ -99,6 +99,13 @@ export function clusterNotices(cluster) {
         "Its replicas are rebuilt if another node can take them. Restart or replace it.",
       ),
     ),
+    version.held_by &&
+      notice(
+        "warn",
+        h("strong", {}, "Safety fixes are waiting. "),
+        `ONCEGATE_HOLD_FEATURE_VERSION is set on node ${version.held_by.join(", node ")}, so you `,
+        "can still go back. Restart without it to finish the upgrade.",
+      ),
     version.waiting_for.length > 0 &&
       notice(
         "accent",
