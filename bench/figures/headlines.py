@@ -1,11 +1,10 @@
-"""The README's sentence about speed, and the plot and sentences that open the benchmarks."""
+"""The plot and sentences that open the benchmarks."""
 
 import re
 from html import escape
 
 import case_tables
 import saved
-import suite_tables
 
 PLOT = "docs/images/latency.svg"
 
@@ -54,18 +53,6 @@ def plot() -> str:
         f'font-family="sans-serif" font-size="14" fill="{GREY}">'
     )
     return "\n".join([head, f"<title>{escape(title)}</title>", *shapes, "</svg>"]) + "\n"
-
-
-def _listed(items: list[str]) -> str:
-    return f"{', '.join(items[:-1])} and {items[-1]}"
-
-
-def speed() -> str:
-    peers = [
-        f"{suite_tables.against('oncegate', peer).split()[0]} times that of {title}"
-        for peer, title in suite_tables.PEERS.items()
-    ]
-    return f"On three nodes, a release build stores keys at a rate of {_listed(peers)}."
 
 
 def _failover() -> str:

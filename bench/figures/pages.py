@@ -20,8 +20,6 @@ TABLES = {**suite_tables.TABLES, **request_tables.TABLES, **case_tables.TABLES, 
 
 
 def render(name: str) -> str:
-    if name == "speed":
-        return headlines.speed()
     if name == "headlines":
         return headlines.sentences()
     if name not in TABLES:
