@@ -20,6 +20,8 @@ TABLES = {**suite_tables.TABLES, **request_tables.TABLES, **case_tables.TABLES, 
 
 
 def render(name: str) -> str:
+    if name == "speed":
+        return request_tables.headline()
     if name == "headlines":
         return headlines.sentences()
     if name not in TABLES:

@@ -6,9 +6,9 @@ from suite_tables import middle, ratio, runs_of
 
 OURS = "oncegate+guide"
 RIVALS = {
-    "proxy-nats": "A bare proxy on NATS JetStream",
-    "proxy-postgres-standby": "A bare proxy on PostgreSQL with a standby",
-    "proxy-etcd": "A bare proxy on etcd",
+    "proxy-nats": "NATS JetStream",
+    "proxy-postgres-standby": "PostgreSQL with a standby",
+    "proxy-etcd": "etcd",
 }
 NODES = {3: "+guide", 1: "+guide+nodes=1"}
 CASES = {
@@ -32,9 +32,21 @@ def _errors(slices: list[Row]) -> int:
     return sum(each["errors"] for each in slices)
 
 
+def headline() -> str:
+    *others, last = (
+        f"{ratio(_slices(OURS), _slices(server)).split()[0]} on {store}"
+        for server, store in RIVALS.items()
+    )
+    return (
+        f"On three nodes, {_version('release')} serves payments at these multiples of a bare "
+        f"proxy's rate: {', '.join(others)} and {last}."
+    )
+
+
 def rivals() -> list[Row]:
     rows = []
-    for server, title in {OURS: _version("release"), **RIVALS}.items():
+    proxies = {server: f"A bare proxy on {store}" for server, store in RIVALS.items()}
+    for server, title in {OURS: _version("release"), **proxies}.items():
         crowd, alone = _slices(server), _slices(server, clients=1)
         rows.append(
             {
@@ -58,7 +70,7 @@ def requests() -> list[Row]:
                     "Requests a second": title,
                     "Nodes": nodes,
                     _version("release"): f"{middle(new, 'ops_per_s'):,.0f}",
-                    f"Before: {_version('previous')}": f"{middle(old, 'ops_per_s'):,.0f}",
+                    "The previous release": f"{middle(old, 'ops_per_s'):,.0f}",
                     "Ratio": ratio(new, old),
                     "Errors": _errors(new + old),
                 }
