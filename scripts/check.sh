@@ -29,7 +29,7 @@ shape() {
 benchmark_tools() {
     cargo fmt --manifest-path bench/Cargo.toml --check
     # Their dependencies take minutes to build, and that commit has passed this check.
-    if [[ ${EXHAUSTIVE-} == 1 ]] || ! git diff --quiet 1ca9b2ef -- bench/src 'bench/Cargo.*' rust-toolchain.toml 2>/dev/null; then
+    if [[ ${EXHAUSTIVE-} == 1 ]] || ! git diff --quiet e67fb8e9 -- bench/src 'bench/Cargo.*' rust-toolchain.toml 2>/dev/null; then
         cargo clippy --manifest-path bench/Cargo.toml --all-targets --locked --quiet -- -D warnings
         cargo test --manifest-path bench/Cargo.toml --locked --quiet
     fi
