@@ -117,6 +117,6 @@ pub(super) const STOPPED_PAYMENTS: Text = Text {
     code: "payments-stopped",
     cost: "These clients cannot pay, and a stored error is replayed after your API has recovered.",
     remedy: "Does your API's log show a cause, such as a database that is down? If so, repair \
-        that, and let the clients that got a stored error pay with a new key.",
+        that, and look for a charge before you let an order be paid with a new key.",
     manual: "docs/operations/runbook.md#oncegatemoneystopped",
 };

@@ -52,7 +52,8 @@ struct Availability {
 
 impl LostUpstreamView {
     pub(super) fn all(client: &Client) -> Vec<Self> {
-        let (processes, now) = (by_process(client), client.wall());
+        let processes = by_process(client);
+        let now = client.wall();
         processes.iter().flat_map(|(process, values)| Self::of(process, values, now)).collect()
     }
 

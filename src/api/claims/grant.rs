@@ -88,7 +88,8 @@ pub(super) async fn commit(api: &Api, call: Call) -> Result<StateResponse<'stati
         leave_unknown(api, &call, target, grant, progress, None).await?;
         return Err(journal::not_stored());
     }
-    let (status, caller) = (response.status, target.name.scope());
+    let status = response.status;
+    let caller = target.name.scope();
     let command = Command::Complete { name: target.name, grant, response };
     let decided = submit(api, &target.store, command, call.deadline).await?;
     match &decided.outcome {
